@@ -129,9 +129,10 @@ pub enum NodeError {
     #[error("nobody says where {0}, a founder of the cluster, awaits the others")]
     FounderUnknown(NodeId),
     #[error(
-        "this node's data is of a cluster that {} began, not {}: name the same nodes again, or use another data folder",
+        "this node's data is of a cluster that {} began, not {}: {}",
         listed(began),
-        listed(named)
+        listed(named),
+        remedy(began, named)
     )]
     OtherFounders { began: BTreeSet<NodeId>, named: BTreeSet<NodeId> },
     #[error("cannot listen on {address}: {source}")]
@@ -144,6 +145,18 @@ pub enum NodeError {
 
 fn listed(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// What helps who names other founders than those that began the cluster.
+fn remedy(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -> String {
+    if began.is_subset(named) {
+        let (began, others) = (listed(began), listed(&(named - began)));
+        format!(
+            "start it with --founders {began}, and let {others} join it, on empty data folders: warren ctl add-member"
+        )
+    } else {
+        "name the same nodes again, or use another data folder".to_owned()
+    }
 }
 
 /// Runs a node until it cannot go on.
@@ -285,9 +298,11 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         opened => opened?,
     };
     let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
-    if wal.known().keys().any(|founder| !named.contains(founder)) {
-        // It would go on alone, as if nobody else had ever promised anything.
-        let began = wal.known().keys().copied().chain([config.node]).collect();
+    let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
+    // Who took part in the beginning had met all others.
+    let knows_all = wal.home().is_some_and(|home| home.original);
+    if wal.known().keys().any(|founder| !named.contains(founder)) || knows_all && began != named {
+        // It would go on alone, as if nobody else had ever promised anything, or wait for ever for others to count.
         return Err(NodeError::OtherFounders { began, named });
     }
     let pages = Pages::recover(platform.disk().clone(), &recovered).await?.with_files_of(config.page_file_bytes);

@@ -216,8 +216,9 @@ impl<P: Platform> Inner<P> {
             let applied = state.applied(self.session).unwrap_or(0);
             let missed: BTreeMap<u64, Operation> =
                 queue.pending.applied(applied, self.platform.now()).into_iter().collect();
-            // What the old state had delivered, the channels know.
-            let known: BTreeSet<_> = queue.state.reconcile(self.session, before).iter().filter_map(delivered).collect();
+            let forgotten = BTreeMap::new();
+            let stays = self.platform.sabotaged(Sabotage::ReturnedStaysKnown);
+            let known = known(self.session, &queue.state, if stays { &forgotten } else { &missed });
             let mut effects = state.reconcile(self.session, before);
             if queue.state.rules().refuse() || state.was_ruled() {
                 doubt_publishes(&mut effects, &missed);
@@ -317,6 +318,25 @@ impl<P: Platform> Inner<P> {
     }
 }
 
+/// What the channels of `session` know, since the old state had delivered it: all but what they have settled `missed`
+/// operations ago. If they hold that again, it came to them once more.
+fn known(
+    session: Session,
+    before: &QueueState,
+    missed: &BTreeMap<u64, Operation>,
+) -> BTreeSet<(MessageNumber, ConsumerKey, u32)> {
+    let mut settled: BTreeSet<(u64, MessageNumber)> = BTreeSet::new();
+    for operation in missed.values() {
+        if let Operation::Settle { channel, messages, .. } = operation {
+            settled.extend(messages.iter().map(|message| (*channel, *message)));
+        }
+    }
+    let applied = before.applied(session).unwrap_or(0);
+    let mut known: BTreeSet<_> = before.reconcile(session, applied).iter().filter_map(delivered).collect();
+    known.retain(|(message, to, _)| !settled.contains(&(to.channel.channel, *message)));
+    known
+}
+
 /// A delivery to somebody: the message, whom it went to, and at which attempt.
 fn delivered(effect: &Effect) -> Option<(MessageNumber, ConsumerKey, u32)> {
     match effect {
@@ -365,4 +385,39 @@ fn revoked(
         !after.has_consumer(ConsumerKey { channel: ChannelKey { session, channel }, consumer })
     });
     expected.into_iter().map(|(channel, _)| channel).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        platform::NodeId,
+        queue::{Acks, Message},
+    };
+
+    const SESSION: Session = Session { node: NodeId(1), incarnation: 1 };
+
+    /// A queue whose one message a consumer holds.
+    fn held() -> QueueState {
+        let mut state = QueueState::default();
+        let attach = Operation::Attach { channel: 7, consumer: 1, prefetch: Some(1), acks: Acks::Manual };
+        let publish = Operation::Publish { channel: 7, message: Message::default() };
+        let operations = vec![Operation::Begin, publish, attach];
+        state.apply(&Command { session: SESSION, first: 1, operations });
+        state
+    }
+
+    #[test]
+    fn what_a_channel_gave_back_and_got_again_behind_a_snapshot_is_delivered_again() {
+        let before = held();
+        assert_eq!(known(SESSION, &before, &BTreeMap::new()).len(), 1, "the channel has it");
+        let settle = |messages| Operation::Settle { channel: 7, messages, settle: Settle::Unseen };
+        let missed = BTreeMap::from([(4, settle(vec![MessageNumber(1)]))]);
+        let mut after = held();
+        after.apply(&Command { session: SESSION, first: 4, operations: missed.values().cloned().collect() });
+        let again: Vec<_> = after.reconcile(SESSION, 3).iter().filter_map(delivered).collect();
+        assert!(matches!(again[..], [(MessageNumber(1), _, 0)]), "it looks as before: {again:?}");
+        assert!(known(SESSION, &before, &missed).is_empty());
+        assert_eq!(known(SESSION, &before, &BTreeMap::from([(4, settle(vec![MessageNumber(2)]))])).len(), 1);
+    }
 }

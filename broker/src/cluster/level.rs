@@ -1,4 +1,4 @@
-//! Whether all nodes of the cluster understand something new: see [`crate::level`].
+//! What this node knows of the others: where they are, and whether all understand something new ([`crate::level`]).
 
 use super::Cluster;
 use crate::{
@@ -16,6 +16,17 @@ impl<P: Platform> Cluster<P> {
         let own = self.platform().node();
         let others = self.nodes().into_iter().filter(|node| *node != own);
         others.filter(|node| self.inner.links.level(*node).is_none_or(|known| known < level)).collect()
+    }
+
+    /// Where a node was reached last; one that joined and was never reached, where it was said to be.
+    pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
+        let joined = || self.meta().joined().find(|(other, _)| *other == node).map(|(_, address)| address.to_owned());
+        self.inner.links.address(node).or_else(joined)
+    }
+
+    /// Nodes that belong to another cluster of the same founders.
+    pub(crate) fn foreign_nodes(&self) -> Vec<NodeId> {
+        self.inner.links.foreign()
     }
 
     /// Whether all members are known to have `level`.

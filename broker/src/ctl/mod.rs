@@ -3,6 +3,7 @@
 mod api;
 mod daily;
 mod pieces;
+mod queues;
 mod status;
 mod table;
 
@@ -15,7 +16,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use warren::{
-    operator::{self, GroupMembers, Reply, Request, listed},
+    operator::{self, Change, GroupMembers, Reply, Request, listed},
     platform::{
         NodeId,
         real::{RealAsker, Secret},
@@ -38,6 +39,7 @@ const CTL_EXAMPLES: &str = "\
   warren ctl members
   warren ctl transfer-leader --queue orders --to n2
   warren ctl grow-queue --queue orders --node n4
+  warren ctl grow-queue --all --node n4
   warren ctl add-member --node n4 --address 10.0.0.4:25672
   warren ctl remove-member --node n2
   warren ctl --cluster 10.0.0.1:25672,10.0.0.2:25672 shrink-queue --queue orders --node n1
@@ -104,8 +106,11 @@ enum CtlVerb {
     },
     /// Give a node a vote in a queue: it must be caught up. Every node has a replica; voters decide.
     GrowQueue {
-        #[arg(long)]
-        queue: String,
+        #[arg(long, required_unless_present = "all")]
+        queue: Option<String>,
+        /// In every queue in which it has none, of all virtual hosts.
+        #[arg(long, conflicts_with = "queue")]
+        all: bool,
         /// Who votes from then on.
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: NodeId,
@@ -173,7 +178,16 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         CtlVerb::Revive { node } => Request::Drain { node, drained: false },
         CtlVerb::Members => Request::Members,
         CtlVerb::TransferLeader { queue, to } => Request::TransferLeader { queue: of_vhost(&queue), to },
-        CtlVerb::GrowQueue { queue, node } => Request::GrowQueue { queue: of_vhost(&queue), node },
+        CtlVerb::GrowQueue { queue: Some(queue), node, .. } => Request::GrowQueue { queue: of_vhost(&queue), node },
+        CtlVerb::GrowQueue { queue: None, node, .. } => {
+            return match runtime.block_on(queues::grow_all(&asker, &ctl.cluster, ctl.within, node)) {
+                Ok(grown) => {
+                    println!("{grown}");
+                    ExitCode::SUCCESS
+                }
+                Err(refusal) => fail(&refusal),
+            };
+        }
         CtlVerb::ShrinkQueue { queue, node } => Request::ShrinkQueue { queue: of_vhost(&queue), node },
         CtlVerb::AddMember { node, address } => Request::AddMember { node, address },
         CtlVerb::RemoveMember { node, forgotten } => match node.or(forgotten) {
@@ -188,6 +202,12 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         }
         Ok(Reply::Done(change)) => {
             println!("{change}");
+            if let Change::Drained { node, drained: true } = change {
+                let alone = queues::alone(&asker, &ctl.cluster, ctl.within, node);
+                runtime.block_on(alone).into_iter().for_each(|queue| {
+                    println!("but nobody else votes in {queue}, which stops with {node}: warren ctl grow-queue");
+                });
+            }
             ExitCode::SUCCESS
         }
         Ok(other) => fail(&format!("the cluster answers out of turn: {other:?}")),
@@ -200,12 +220,16 @@ fn fail(message: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// A queue's name, with its virtual host if that is not the usual one.
+fn queue_name(full_name: &str) -> String {
+    match split(full_name) {
+        (ROOT, name) => printable(name),
+        (vhost, name) => printable(&format!("{name} (in {vhost})")),
+    }
+}
+
 fn members(groups: &[GroupMembers]) -> String {
-    let name = |group: &GroupMembers| match group.queue.as_deref().map(split) {
-        None => "(metadata)".to_owned(),
-        Some((ROOT, name)) => printable(name),
-        Some((vhost, name)) => printable(&format!("{name} (in {vhost})")),
-    };
+    let name = |group: &GroupMembers| group.queue.as_deref().map_or_else(|| "(metadata)".to_owned(), queue_name);
     let head = ["queue", "leader", "voters", "learners"].map(str::to_owned).to_vec();
     let line = |group: &GroupMembers| {
         let leader = group.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string());

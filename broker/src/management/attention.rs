@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use super::{cluster_view::ClusterView, objects::has_nobody_to_spare};
-use crate::amqp::AmqpConfig;
+use crate::{amqp::AmqpConfig, routing::GROUP_SIZE};
 
 /// A queue that nobody reads is worth a word from so many messages on.
 const UNREAD: u64 = 1;
@@ -16,6 +16,10 @@ const START: &str = "Start the nodes that are away: it takes a majority.";
 const NEW_DISKS: &str = "All nodes answer. If this lasts, most of those that vote have lost their disks, and what was on \
                          them may be gone: broker/README.md says more under 'When a disk is lost'.";
 
+/// One of the two clusters began while nobody who knew the other one could be asked.
+const FOREIGN: &str = "Publish nothing more until you know which one has your data. Stop the nodes of the other one, empty \
+                       their data folders and start them again: they join.";
+
 pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -> Vec<Json> {
     let named = |wanted: &dyn Fn(&Json) -> bool| {
         let all: Vec<&str> =
@@ -27,6 +31,7 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         }
         (all.len(), text)
     };
+    let nodes = view.members.len();
     let mut found = Vec::new();
     let mut say = |severity: &str, text: String, remedy: &str| {
         found.push(json!({"severity": severity, "text": text, "remedy": remedy}));
@@ -56,6 +61,10 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
                 "Start them again: the others are no majority."
             },
         );
+    }
+    if !view.foreign.is_empty() {
+        let foreign = view.foreign.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(", ");
+        say("bad", format!("Another cluster of the same founders is there: {foreign}"), FOREIGN);
     }
     let drained: Vec<String> = view.drained.iter().map(|node| node.to_string()).collect();
     if !drained.is_empty() {
@@ -88,13 +97,27 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         );
     }
     let (count, names) = named(&|queue| {
-        queue["state"] == "running" && queue["online"] != queue["members"] && has_nobody_to_spare(queue)
+        queue["state"] == "running" && queue["online"] != queue["members"] && has_nobody_to_spare(queue, nodes)
     });
     if count > 0 {
         say(
             "warn",
             format!("{} no member to spare: {names}", have(count, "queue")),
             "One more node that fails stops it. Bring the others back.",
+        );
+    }
+    // Whoever asked for a single one has it.
+    let alone = |queue: &Json| {
+        queue["type"] == "quorum"
+            && queue["members"].as_array().is_some_and(|members| members.len() == 1)
+            && queue["arguments"][GROUP_SIZE] != 1
+    };
+    let (count, names) = named(&|queue| nodes > 1 && alone(queue));
+    if count > 0 {
+        say(
+            "warn",
+            format!("{} one node that votes: {names}", have(count, "queue")),
+            "Without that node nobody can use it: warren ctl grow-queue --all --node NODE gives another one a vote.",
         );
     }
     let blocked =
@@ -151,6 +174,21 @@ mod tests {
         assert_eq!(texts(&[], &[queue("running", 5, 4, 1)]), Vec::<String>::new());
         assert_eq!(texts(&[2], &[]), ["1 node does not answer: n2"]);
         assert_eq!(texts(&[], &[queue("running", 1, 1, 0)]), ["1 queue has messages and no consumers: a"]);
+    }
+
+    #[test]
+    fn a_queue_that_one_node_alone_decides_about_is_named_where_there_are_more() {
+        let alone = json!({"name": "a", "type": "quorum", "state": "running", "members": ["n1"], "online": ["n1"], "consumers": 1});
+        let texts = |members: &[u64], queue: &Json| {
+            let texts = texts(members, std::slice::from_ref(queue));
+            texts.into_iter().filter(|text| text.contains("votes")).collect::<Vec<_>>()
+        };
+        assert_eq!(texts(&[1, 2, 3], &alone), ["1 queue has one node that votes: a"]);
+        assert!(has_nobody_to_spare(&alone, 3) && !has_nobody_to_spare(&alone, 1));
+        assert_eq!(texts(&[1], &alone), Vec::<String>::new());
+        let mut asked_for = alone.clone();
+        asked_for["arguments"] = json!({ GROUP_SIZE: 1 });
+        assert_eq!(texts(&[1, 2, 3], &asked_for), Vec::<String>::new());
     }
 
     #[test]

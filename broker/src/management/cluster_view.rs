@@ -27,6 +27,8 @@ pub(super) struct ClusterView {
     pub(super) drained: BTreeSet<NodeId>,
     /// The cluster's metadata has no leader, as far as this node knows.
     pub(super) leaderless: bool,
+    /// Nodes that belong to another cluster of the same founders.
+    pub(super) foreign: Vec<NodeId>,
 }
 
 impl ClusterView {
@@ -64,13 +66,14 @@ impl<P: Platform> Management<P> {
                 _ => {}
             }
         }
-        ClusterView { members, reports, facts, drained: BTreeSet::new(), leaderless: false }
+        ClusterView { members, reports, facts, ..ClusterView::default() }
     }
 
     /// The same, with the nodes that are out of service, and whether somebody leads.
     pub(super) async fn view_of_nodes(&self) -> ClusterView {
         let (view, drained, meta) = tokio::join!(self.view(), self.drained(), self.driver.status(GroupId::META));
-        ClusterView { drained, leaderless: meta.is_none_or(|meta| meta.leader.is_none()), ..view }
+        let leaderless = meta.is_none_or(|meta| meta.leader.is_none());
+        ClusterView { drained, leaderless, foreign: self.cluster.foreign_nodes(), ..view }
     }
 
     /// Asks all other nodes at once; the replies of those that answered in time.
@@ -124,11 +127,7 @@ impl<P: Platform> Management<P> {
 
     /// Where the members await each other.
     pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
-        let meta = self.cluster.meta();
-        let joined: BTreeMap<NodeId, &str> = meta.joined().collect();
-        let address = |node: NodeId| {
-            joined.get(&node).map(|address| (*address).to_owned()).or_else(|| self.peers.get(&node).cloned())
-        };
-        meta.members().filter_map(|node| Some((node, address(node)?))).collect()
+        let address = |node: NodeId| self.cluster.address_of(node).or_else(|| self.peers.get(&node).cloned());
+        self.cluster.meta().members().filter_map(|node| Some((node, address(node)?))).collect()
     }
 }

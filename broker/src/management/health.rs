@@ -91,12 +91,13 @@ impl<P: Platform> Management<P> {
 
     /// The queues that would have no majority without this node.
     async fn needed_here(&self) -> Vec<Json> {
-        let own = self.cluster.session().node;
+        let (own, nodes) = (self.cluster.session().node, self.cluster.nodes().len());
         let queues = self.queues(None, None).await;
         let online = |queue: &Json, node: NodeId| {
             queue["online"].as_array().is_some_and(|nodes| nodes.iter().any(|it| *it == node.to_string()))
         };
-        let needed = |queue: &&Json| queue["type"] == "quorum" && online(queue, own) && has_nobody_to_spare(queue);
+        let needed =
+            |queue: &&Json| queue["type"] == "quorum" && online(queue, own) && has_nobody_to_spare(queue, nodes);
         queues
             .iter()
             .filter(needed)

@@ -156,11 +156,12 @@ impl<P: Platform> Management<P> {
     }
 }
 
-/// Whether a replicated queue stops when one more of its members does.
-pub(super) fn has_nobody_to_spare(queue: &Json) -> bool {
+/// Whether a replicated queue stops when one more of its members does, in a cluster of so many nodes. Where there is
+/// one node, nothing else can be.
+pub(super) fn has_nobody_to_spare(queue: &Json, nodes: usize) -> bool {
     let count = |field: &str| queue[field].as_array().map_or(0, Vec::len);
     let (members, online) = (count("members"), count("online"));
-    members > 1 && 2 * online.saturating_sub(1) <= members
+    (members > 1 || nodes > 1) && 2 * online.saturating_sub(1) <= members
 }
 
 /// In the order in which people look for something.

@@ -21,7 +21,7 @@ impl<P: Platform> Desk<P> {
         if let Err(reply) = self.decide(MetaOperation::AddMember { node, address }).await {
             return reply;
         }
-        if self.watch_all(async || self.is_everywhere(node).await).await {
+        if self.watch_all(async || self.is_everywhere(node).await).await && self.is_settled().await {
             Reply::Done(Change::Cluster { before: Some(before), after: self.cluster.nodes() })
         } else {
             Reply::Later(format!(
@@ -45,7 +45,7 @@ impl<P: Platform> Desk<P> {
         if let Err(reply) = self.decide(MetaOperation::RemoveMember { node }).await {
             return reply;
         }
-        if self.watch_all(async || self.is_nowhere(node).await).await {
+        if self.watch_all(async || self.is_nowhere(node).await).await && self.is_settled().await {
             Reply::Done(Change::Cluster { before: Some(before), after: self.cluster.nodes() })
         } else {
             Reply::Later(format!("{node} is no member any more, and not yet taken out of every group"))
@@ -64,6 +64,11 @@ impl<P: Platform> Desk<P> {
                 Err(Reply::Later(format!("{} cannot reach a leader of the metadata", self.own())))
             }
         }
+    }
+
+    /// Whether what this node has applied of the metadata is known to a majority as committed.
+    async fn is_settled(&self) -> bool {
+        self.decide(MetaOperation::Barrier).await.is_ok()
     }
 
     /// Whether every group here has the node among its members, and the metadata among its voters.

@@ -217,7 +217,7 @@ impl<P: Platform> Desk<P> {
         let after = self
             .watch(group, |status| {
                 let votes = status.members.voters.contains(&node);
-                let done = votes == matches!(change, MemberChange::Voter(_));
+                let done = status.settled && votes == matches!(change, MemberChange::Voter(_));
                 done.then(|| status.members.voters.clone())
             })
             .await;
@@ -265,9 +265,7 @@ impl<P: Platform> Desk<P> {
     }
 
     pub(super) fn elsewhere(&self, node: NodeId) -> Reply {
-        let joined =
-            self.cluster.meta().joined().find(|(other, _)| *other == node).map(|(_, address)| address.to_owned());
-        match self.peers.get(&node).cloned().or(joined) {
+        match self.cluster.address_of(node).or_else(|| self.peers.get(&node).cloned()) {
             Some(address) => Reply::Elsewhere { node, address },
             None => Reply::Later(format!("{node} leads, and {} does not know where it is", self.own())),
         }

@@ -194,6 +194,9 @@ planted! {
     // A prefetch that the consumers of a channel share.
     RoomUnshared, "room-unshared", "a consumer whose channel had no room for its messages is served no more", ["liveness"];
     DeclinedOvertaken, "declined-overtaken", "a client gets what its channel had no room for behind younger messages", ["publisher-order"];
+    ReturnedStaysKnown, "returned-stays-known", "a node that gets a snapshot does not hand on what its client gave back and was given again in that gap", ["liveness"];
+    // Growth.
+    ChangeUnconfirmed, "change-unconfirmed", "that a change of members is committed reaches most disks with the next entry only", ["liveness"];
 }
 
 impl Sabotage {

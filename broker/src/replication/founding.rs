@@ -95,6 +95,11 @@ impl Founding {
         self.founders.iter().copied().filter(|other| founded && *other != self.node).collect()
     }
 
+    /// Whether `node` might begin the cluster anew, if it lost its disk.
+    pub(crate) fn is_founder(&self, node: NodeId) -> bool {
+        self.founders.contains(&node)
+    }
+
     /// Plants a bug: begins without having listened, and believes nobody who belongs elsewhere.
     pub(crate) fn trust_nobody(&mut self) {
         (self.ticks, self.trusting) = (PATIENCE_TICKS, false);

@@ -41,6 +41,8 @@ pub(crate) struct Group {
     /// The term in which this node last voted for itself, as told to observers.
     pub(crate) own_vote_told: u64,
     commit_told: u64,
+    /// The entry with which a majority gets to know that the latest change of members is committed.
+    pub(crate) change_known: u64,
     /// This disk may lack what its node has promised to the group.
     pub(crate) probation: Option<Probation>,
     /// The new disks of followers that this node vouches for as the leader.
@@ -98,6 +100,7 @@ impl Group {
             installing: 0,
             commit_unwritten: false,
             own_vote_told: 0,
+            change_known: 0,
             probation: on_probation.then(Probation::default),
             vouched: BTreeMap::new(),
             commit_told: commit,

@@ -84,6 +84,8 @@ pub struct GroupStatus {
     pub members: Members,
     /// This node leads it and is about to hand over.
     pub transferring: bool,
+    /// A majority would count by these members also if all nodes started again; whoever leads knows.
+    pub settled: bool,
     /// How many entries of the log each member lacks, if this node leads.
     pub behind: BTreeMap<NodeId, u64>,
 }

@@ -8,6 +8,7 @@
 //! ticks rather than time, so that a node that was paused does not mistake its own sleep for its peers' silence.
 
 mod disks;
+mod former;
 mod sending;
 
 use std::{
@@ -68,6 +69,8 @@ pub struct Links {
     dismissed: Rc<RefCell<BTreeSet<NodeId>>>,
     /// What was said of strangers, who come again and again.
     told: Rc<RefCell<BTreeSet<String>>>,
+    /// Nodes that belong to another cluster of the same founders.
+    foreign: Rc<RefCell<BTreeSet<NodeId>>>,
     /// The driver fills it in, before there is any stream.
     founding: Rc<RefCell<Founding>>,
     /// What a node must understand to take part: see [`crate::level`].
@@ -79,7 +82,10 @@ pub struct Links {
 }
 
 struct Peer {
-    address: String,
+    /// Where it was reached last, or is tried next.
+    address: RefCell<Rc<str>>,
+    /// Where else it may be: it says so itself, or this node was told so.
+    elsewhere: RefCell<Option<Rc<str>>>,
     queue: RefCell<SendQueue>,
     ready: Notify,
     /// Intervals of [`PING_INTERVAL`] since anything was heard from the peer.
@@ -128,6 +134,7 @@ impl Links {
             peers: Rc::default(),
             dismissed: Rc::default(),
             told: Rc::default(),
+            foreign: Rc::default(),
             founding,
             level: Rc::default(),
             disk_is_low: Rc::default(),
@@ -176,7 +183,8 @@ impl Links {
         }
         let (links, platform_, driver) = (self.clone(), platform.clone(), driver.clone());
         let entry = Rc::new(Peer {
-            address: address.to_owned(),
+            address: RefCell::new(address.into()),
+            elsewhere: RefCell::default(),
             queue: RefCell::default(),
             ready: Notify::new(),
             silent: Cell::default(),
@@ -194,13 +202,9 @@ impl Links {
         *entry.dialling.borrow_mut() = Some(task);
     }
 
-    /// Ends the links to a node that was removed from the cluster, and all talk with it. Safe to repeat.
-    pub fn dismiss(&self, peer: NodeId) {
-        self.dismissed.borrow_mut().insert(peer);
-        let gone = self.peers.borrow_mut().remove(&peer);
-        if let Some(task) = gone.and_then(|peer| peer.dialling.take()) {
-            task.abort();
-        }
+    /// Where a node was reached last, or is tried now.
+    pub(crate) fn address(&self, peer: NodeId) -> Option<String> {
+        self.peers.borrow().get(&peer).map(|peer| peer.address.borrow().to_string())
     }
 
     /// Watches for silence.
@@ -283,7 +287,8 @@ impl Links {
         let mut backoff = BACKOFF_MIN;
         let mut just_there = false;
         loop {
-            match self.dial(platform, to, &peer.address, driver).await {
+            let address = peer.address.borrow().clone();
+            match self.dial(platform, to, &address, driver).await {
                 Ok(stream) => {
                     tracing::debug!(peer = %to, "connected");
                     backoff = BACKOFF_MIN;
@@ -301,7 +306,7 @@ impl Links {
                     }
                 }
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                    self.warn(format!("cannot talk to {to} at {}: {error}", peer.address));
+                    self.warn(format!("cannot talk to {to} at {address}: {error}"));
                 }
                 Err(error) => {
                     tracing::debug!(peer = %to, %error, "cannot connect");
@@ -311,6 +316,9 @@ impl Links {
                         peer.was_there.set(false);
                         peer.silent.set(FOREVER);
                         driver.input(Input::Gone(to));
+                    }
+                    if let Some(other) = peer.elsewhere.borrow_mut().as_mut() {
+                        std::mem::swap(other, &mut peer.address.borrow_mut());
                     }
                 }
             }
@@ -334,13 +342,10 @@ impl Links {
         address: &str,
         driver: &DriverHandle,
     ) -> io::Result<P::Stream> {
-        let hello = self.hello();
         let greet = async {
-            let mut stream = platform.connect(address).await?;
-            stream.write_all(&hello.encode()).await?;
-            stream.flush().await?;
+            let (stream, answer) = self.greet(platform, address).await?;
             // The answer says that the hello was accepted.
-            match Frame::read(&mut stream, FIRST_FRAME_BYTES_MAX, || {}).await? {
+            match answer {
                 Frame::Hello(hello) => self.check(&hello, Some(to), driver).map(|_| stream),
                 Frame::Removed => {
                     driver.input(Input::Removed(to));
@@ -354,6 +359,15 @@ impl Links {
             stream = greet => stream,
             () = platform.sleep(PING_INTERVAL * UNANSWERED_PINGS_MAX) => Err(io::ErrorKind::TimedOut.into()),
         }
+    }
+
+    /// Connects to a node and says hello; the stream, and what the node says to that.
+    async fn greet<P: Platform>(&self, platform: &P, address: &str) -> io::Result<(P::Stream, Frame)> {
+        let mut stream = platform.connect(address).await?;
+        stream.write_all(&self.hello().encode()).await?;
+        stream.flush().await?;
+        let answer = Frame::read(&mut stream, FIRST_FRAME_BYTES_MAX, || {}).await?;
+        Ok((stream, answer))
     }
 
     fn hello(&self) -> Frame {
@@ -374,6 +388,7 @@ impl Links {
         } else if !self.peers.borrow().contains_key(&hello.node) || expected.is_some_and(|node| node != hello.node) {
             format!("{} is not the peer that belongs here", hello.node)
         } else if kinship == Kinship::Foreign {
+            self.foreign.borrow_mut().insert(hello.node);
             format!(
                 "{} and {} belong to two clusters of the same founders: one of them began anew on an empty disk. Stop the \
                  nodes of the newer one, empty their data folders and start them again, and they join the older one",
@@ -386,7 +401,11 @@ impl Links {
             }
             if let Some(peer) = self.peers.borrow().get(&hello.node) {
                 peer.level.set(Some(hello.level));
+                if **peer.address.borrow() != *hello.address {
+                    *peer.elsewhere.borrow_mut() = Some(hello.address.as_str().into());
+                }
             }
+            self.foreign.borrow_mut().remove(&hello.node);
             return Ok(hello.node);
         };
         self.warn(format!("refused a peer: {refusal}"));

@@ -97,6 +97,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let group = self.groups.get_mut(&id).expect("it was there a moment ago");
         if group.leads() && !group.members().voters.contains(&self.config.node) {
             group.hand_over();
+        } else if !self.platform.sabotaged(Sabotage::ChangeUnconfirmed) {
+            group.confirm_change();
+            self.look(id);
         }
     }
 
@@ -126,6 +129,7 @@ impl Group {
             term: Term(self.node.raft.term),
             members: self.members().clone(),
             transferring: self.node.raft.lead_transferee.is_some(),
+            settled: self.node.raft.raft_log.committed >= self.change_known,
             behind: self.behind(),
         }
     }
@@ -218,6 +222,15 @@ impl Group {
             Ok(state) => self.node.mut_store().count_by(super::wire::members_from_raft(&state)),
             // The leader checked it; every replica refuses it alike.
             Err(error) => tracing::error!(group = %self.id, %error, "a change of members was refused"),
+        }
+    }
+
+    /// Commits an empty entry behind a change of members. It brings the others the news that the change is committed, and
+    /// they write that with it. Else, if all nodes failed now, most of them would count by the old members again.
+    fn confirm_change(&mut self) {
+        // While it hands over, the next leader's first entry does the same.
+        if self.leads() && self.node.propose(Vec::new(), Vec::new()).is_ok() {
+            self.change_known = self.node.raft.raft_log.last_index();
         }
     }
 

@@ -136,7 +136,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 voters.contains(&node) || *id != GroupId::META && learners.contains(&node)
             };
             if node != self.config.node && self.dormant.is_empty() && !self.groups.iter().any(has) {
-                self.links.dismiss(node);
+                self.links.dismiss(&self.platform, node);
             }
         }
     }

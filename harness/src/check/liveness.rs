@@ -6,7 +6,8 @@
 //! - no node lingers that was asked to stop (see [`lingering`]);
 //! - no message is still assigned to a process that is gone, where the queue had a leader all the time (see
 //!   [`gone`]);
-//! - no queue stands still while a majority of its voters is well (see [`standstill`]).
+//! - no queue stands still while a majority of its voters is well (see [`standstill`]), and none is without a leader,
+//!   nor is the metadata (see [`leaderless`]).
 //!
 //! Then a recoverability oracle: with a majority of nodes, or of some group's voters, gone at the end, or with one that
 //! lost what it had synced, nothing more is owed. Else, each only where the history lasts long enough to tell:
@@ -31,6 +32,7 @@ mod fallen;
 mod forgotten;
 mod gone;
 mod kept;
+mod leaderless;
 mod lingering;
 pub(crate) mod parted;
 mod stalled;
@@ -57,6 +59,7 @@ use crate::{
             forgotten::forgotten,
             gone::held_by_the_gone,
             kept::kept_for_ever,
+            leaderless::leaderless,
             lingering::lingering,
             parted::parted,
             stalled::stalled_leader,
@@ -151,9 +154,10 @@ impl DuringFaults {
         let (synced, stalled) = stalled_leader(ledger, bound);
         let (gone, kept) = held_by_the_gone(ledger, bound);
         let (moved, stands) = standstill(ledger, bound);
+        let (led, awaited) = leaderless(ledger, bound);
         let (stopped, lingers) = lingering(ledger);
-        let broken = starved.or(stalled).or(kept).or(stands).or(lingers);
-        Self { checked: checked + synced + gone + moved + stopped, held, attached, broken }
+        let broken = starved.or(stalled).or(kept).or(stands).or(awaited).or(lingers);
+        Self { checked: checked + synced + gone + moved + led + stopped, held, attached, broken }
     }
 }
 

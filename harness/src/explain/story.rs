@@ -28,7 +28,7 @@ pub struct Story {
     pub faults: Vec<FaultRecord>,
     /// The broken invariant with its witness.
     pub broken: Option<InvariantResult>,
-    /// The other invariants that were violated.
+    /// The other invariants that were violated, and how.
     pub also: Vec<String>,
     /// The messages that it is about.
     pub lives: Vec<Life>,
@@ -39,7 +39,7 @@ impl Story {
     pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
         let mut violated = record.violated();
         let broken = violated.next().cloned();
-        let mut also: Vec<String> = violated.map(|result| result.name.clone()).collect();
+        let mut also: Vec<String> = violated.map(named).collect();
         let names = match message {
             Some(message) => vec![message.clone()],
             None => broken.iter().flat_map(|result| messages_of(narrator, result)).take(MESSAGES_MAX).collect(),
@@ -264,4 +264,10 @@ fn fault_told(fault: &FaultRecord) -> String {
     let began = fault.began_ns.map_or("never".to_owned(), seconds);
     let ended = fault.ended_ns.map(|ended| format!(" until {}", seconds(ended))).unwrap_or_default();
     format!("Fault: {}, from {began}{ended}: {}.", fault.description, fault.effect)
+}
+
+/// A result by its name and its sentence.
+fn named(result: &InvariantResult) -> String {
+    let how = result.explanation.as_deref().map(|sentence| format!(": {sentence}"));
+    format!("{}{}", result.name, how.unwrap_or_default())
 }

@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// How long a leader may take a node for well that is not, in nanoseconds.
-const UNNOTICED: u64 = 1_500_000_000;
+pub(super) const UNNOTICED: u64 = 1_500_000_000;
 
 /// What is known of the nodes at one point of the history.
 #[derive(Default)]
-struct Health {
+pub(super) struct Health {
     down: BTreeSet<NodeId>,
     /// Lost what its disk had synced, and is not whole again.
     lacking: BTreeSet<(NodeId, Option<GroupId>)>,
@@ -32,7 +32,7 @@ struct Health {
 }
 
 impl Health {
-    fn is_well(&self, node: NodeId, group: GroupId) -> bool {
+    pub(super) fn is_well(&self, node: NodeId, group: GroupId) -> bool {
         let lacks = self.lacking.contains(&(node, None)) && !self.lacking.contains(&(node, Some(group)));
         !self.down.contains(&node) && !lacks && !self.harms(Victim::Node(node))
     }
@@ -42,7 +42,7 @@ impl Health {
     }
 
     /// Whether `event` changes who is well, from outside.
-    fn take(&mut self, event: &EventKind) -> bool {
+    pub(super) fn take(&mut self, event: &EventKind) -> bool {
         match *event {
             EventKind::FaultBegan { fault } => drop(self.faults.insert(fault, BTreeSet::new())),
             EventKind::FaultHits { fault, victim } => drop(self.faults.entry(fault).or_default().insert(victim)),

@@ -38,7 +38,9 @@ fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
     let queue = ledger.queue(sighting.queue);
     let when = ledger.clock(sighting.received);
     let Some(id) = sighting.delivery.message else {
-        let sentence = format!("{who} received a message from {queue} at {when} whose body nobody published");
+        let sentence = format!(
+            "{who} received a message from {queue} at {when} that nobody published with this body and these properties"
+        );
         return Some(Witness { sentence, events: vec![sighting.received] });
     };
     let name = ledger.message(id);

@@ -86,7 +86,7 @@ fn a_delivery_of_what_was_never_published_is_a_phantom() {
     let mut story = story();
     let delivery = story.delivery(CON, None, false);
     let story = story.event(EventKind::Deliver { channel: CON, queue: ORDERS, delivery });
-    story.rejected(NoPhantom, "whose body nobody published");
+    story.rejected(NoPhantom, "that nobody published with this body");
 }
 
 #[test]

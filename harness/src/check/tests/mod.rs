@@ -7,6 +7,7 @@ mod clients_served;
 mod confirms;
 mod correct;
 mod fifo;
+mod leaderless;
 mod lingering;
 mod liveness;
 mod lock;

@@ -84,8 +84,8 @@ fn told(story: &Story, style: Style) -> String {
             text += &line(event.at_ns, &event.who, &event.what);
         }
     }
-    if !story.also.is_empty() {
-        text += &format!("\nalso violated: {}\n", story.also.join(", "));
+    for other in &story.also {
+        text += &format!("\n{}\n", wrapped("", &format!("also violated: {other}"), style.width));
     }
     text + "\n"
 }
