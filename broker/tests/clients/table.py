@@ -1,18 +1,20 @@
-"""Prints how many tests each broker passes, and those that only Warren fails: table.py FOLDER SUITE …
+"""Prints how many tests each broker passes, and those that only Warren fails: table.py FOLDER BROKERS SUITE …
 
 FOLDER has a result for each suite and broker: a JUnit file, a log of `go test -v`, or lines that begin with ok or
-FAILED. Ends with code 1 if RabbitMQ passes something that Warren does not."""
+FAILED. Ends with code 1 if RabbitMQ passes something that Warren does not, unless exceptions.toml lists it, and if one
+of BROKERS has passed nothing of a suite."""
 
 import pathlib
 import re
 import sys
+import tomllib
 import xml.etree.ElementTree as ET
 
 BROKERS = ("rabbitmq", "warren")
 
 
 def results(folder, suite, broker):
-    """Test → (whether it passed, why not); None if the suite was not run against this broker."""
+    """Test → (whether it passed, why not)."""
     junit, log = (folder / f"{suite}.{broker}.{kind}" for kind in ("xml", "txt"))
     tests = {}
     if junit.exists():
@@ -28,27 +30,35 @@ def results(folder, suite, broker):
         lines = re.findall(r"^(ok|FAILED) +(.*?)(?:: |  +|$)(.*)$", text, re.M) if not tests else []
         for passed, name, rest in lines:
             tests[name] = (passed == "ok", rest)
-    return tests or None
+    return tests
 
 
-def main():
-    folder, suites = pathlib.Path(sys.argv[1]), sys.argv[2:]
-    worse = []
+def only_warren_fails(rabbitmq, warren):
+    """Test → why. One that Warren never came to has failed."""
+    failed = {name: why for name, (passed, why) in warren.items() if not passed and rabbitmq.get(name, (True,))[0]}
+    return failed | {name: "not run" for name, (passed, _) in rabbitmq.items() if passed and name not in warren}
+
+
+def main(folder, brokers, *suites):
+    exceptions = tomllib.loads(pathlib.Path(__file__).with_name("exceptions.toml").read_text())
+    known, wrong = [], []
     print(f"{'suite':10}{'RabbitMQ':>12}{'Warren':>12}")
     for suite in suites:
-        rabbitmq, warren = (results(folder, suite, broker) for broker in BROKERS)
-        counts = [
-            "-" if tests is None else f"{sum(passed for passed, _ in tests.values())}/{len(tests)}"
-            for tests in (rabbitmq, warren)
-        ]
+        # What an earlier call has left of the other broker does not count.
+        ran = {broker: results(pathlib.Path(folder), suite, broker) for broker in brokers.split()}
+        passes = {broker: sum(passed for passed, _ in tests.values()) for broker, tests in ran.items()}
+        counts = [f"{passes[broker]}/{len(ran[broker])}" if broker in ran else "-" for broker in BROKERS]
         print(f"{suite:10}{counts[0]:>12}{counts[1]:>12}")
-        for name, (passed, why) in (warren or {}).items():
-            if not passed and (rabbitmq or {}).get(name, (True, ""))[0]:
-                worse.append(f"{suite}: {name}: {why[:200]}".replace("\n", " "))
-    if worse:
-        print(f"\nonly Warren fails {len(worse)}:")
-        print("\n".join(sorted(worse)[:200]))
-    sys.exit(bool(worse))
+        wrong += [f"{suite}: nothing passed on {name}: see {folder}/{name}.log" for name in ran if not passes[name]]
+        if passes.get("warren"):
+            for name, why in only_warren_fails(ran.get("rabbitmq", {}), ran["warren"]).items():
+                reason = exceptions.get(suite, {}).get(name)
+                (known if reason else wrong).append(f"{suite}: {name}: {reason or why[:200]}".replace("\n", " "))
+    for title, lines in (("known exceptions", known), ("failures", wrong)):
+        if lines:
+            print(f"\n{title} ({len(lines)}):", *sorted(lines)[:200], sep="\n")
+    return int(bool(wrong))
 
 
-main()
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))

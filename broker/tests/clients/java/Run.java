@@ -6,8 +6,8 @@ import org.junit.runner.notification.RunListener;
 
 /** Runs JUnit classes one after the other, with a line for each test as `go test -v` has it. One that hangs is left. */
 public class Run {
-    /** So long a single test may take. */
-    private static final long PATIENCE = TimeUnit.SECONDS.toNanos(60);
+    /** So long a single test may take: one calls rabbitmqctl twenty times, and would disturb the others if it were left. */
+    private static final long PATIENCE = TimeUnit.SECONDS.toNanos(240);
 
     private static class Lines extends RunListener {
         private Failure failure;
