@@ -18,5 +18,8 @@ pub(crate) const UNSEEN: u32 = 2;
 /// A queue can hold a consumer back for a while.
 pub(crate) const HELD: u32 = 3;
 
+/// A queue can have a delivery limit that its declaration does not name: older nodes would refuse to declare it again.
+pub(crate) const DEFAULT_LIMIT: u32 = 4;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
-pub(crate) const OWN: u32 = HELD;
+pub(crate) const OWN: u32 = DEFAULT_LIMIT;

@@ -111,6 +111,12 @@ struct Serve {
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30min")]
     consumer_timeout: Duration,
 
+    /// How often a message may come back to a new queue of x-queue-type quorum before it is dead-lettered or dropped,
+    /// unless the declaration or a policy says it. With -1 there is no limit, as in RabbitMQ 3.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(-1..), allow_negative_numbers = true)]
+    #[arg(default_value = "20")]
+    delivery_limit: i32,
+
     /// Who may log in: a file with NAME:PASSWORD on each line. Without it that is guest with password guest, from this
     /// machine only, unless --definitions has users.
     #[arg(long, value_name = "FILE")]
@@ -341,6 +347,7 @@ fn configure(arguments: &Serve) -> Result<Config, String> {
     config.clients.vhosts = arguments.vhosts.iter().cloned().collect();
     config.clients.contents_max = arguments.memory.unwrap_or_else(|| memory() / 8);
     config.clients.connections_max = arguments.max_connections.map_or(usize::MAX, |count| count as usize);
+    config.clients.delivery_limit = arguments.delivery_limit.try_into().ok();
     config.clients.consumer_timeout = arguments.consumer_timeout;
     config.clients.certificate_login = arguments.tls_login.map(|name| match name {
         TlsLogin::CommonName => CertificateName::Common,

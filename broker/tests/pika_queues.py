@@ -578,12 +578,13 @@ def check_farewell(cluster):
     cluster.wait_ready("n2")
 
 
-def main():
-    arguments = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def main(script):
+    """Runs the checks among the globals of a script."""
+    arguments = argparse.ArgumentParser(description=script["__doc__"], formatter_class=argparse.RawDescriptionHelpFormatter)
     arguments.add_argument("--warren", required=True, help="the binary")
     arguments.add_argument("only", nargs="*", help="names of checks, without check_")
     options = arguments.parse_args()
-    checks = {name.removeprefix("check_"): check for name, check in globals().items() if name.startswith("check_")}
+    checks = {name.removeprefix("check_"): check for name, check in script.items() if name.startswith("check_")}
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(options.warren, pathlib.Path(folder))
         try:
@@ -604,4 +605,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(globals())

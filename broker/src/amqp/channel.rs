@@ -23,6 +23,7 @@ use super::{
     error::{AmqpError, ReplyCode, Scope},
     inbox::Inbox,
     outgoing::Outgoing,
+    patience::Timeouts,
     shared_prefetch::Sharing,
     tally::Counted,
     tamper,
@@ -95,6 +96,7 @@ pub(super) struct Channel<P: Platform> {
     /// It has published something.
     pub(super) publishes: Option<Seat>,
     pub(super) unacked: Unacked,
+    pub(super) timeouts: Timeouts,
     /// By the cluster's number for them.
     pub(super) consumers: BTreeMap<u64, Consumer>,
     /// Since `tx.select`.
@@ -124,7 +126,7 @@ pub(super) struct Channel<P: Platform> {
     pub(super) deleted: BTreeSet<GroupId>,
     /// The last settle that was submitted to each queue.
     pub(super) settling: BTreeMap<GroupId, u64>,
-    /// The last settle that gave messages of each queue up, since a get was last answered with nothing.
+    /// The last settle that may have given messages of each queue up, since a get last found nothing.
     pub(super) given_up: BTreeMap<GroupId, u64>,
     /// How many consumers the status lists, and the number of the last.
     listed: (usize, u64),
@@ -155,6 +157,7 @@ impl<P: Platform> Channel<P> {
             confirms: None,
             publishes: None,
             unacked: Unacked::default(),
+            timeouts: Timeouts::default(),
             consumers: BTreeMap::new(),
             prefetch: 0,
             prefetch_shared: 0,
@@ -250,6 +253,9 @@ impl<P: Platform> Channel<P> {
             if !idle {
                 tokio::task::yield_now().await;
                 continue;
+            }
+            if self.must_look_sooner() {
+                next_look.set(self.next_look());
             }
             let (platform, offered_until) = (self.cluster().platform().clone(), self.offered_until());
             let offers_end = async {

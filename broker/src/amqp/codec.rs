@@ -65,6 +65,8 @@ pub enum FrameError {
     /// A sound `basic.qos` that asks for more than any queue has. `amq-protocol` drops the field while it parses.
     #[error("prefetch_size!=0 ({0})")]
     PrefetchSize(u32),
+    #[error("a header frame holds a method")]
+    MethodAsHeader,
 }
 
 /// Takes one frame off the front of `buffer`; `None` if it is not all there yet. `frame_max` counts whole frames, in
@@ -136,6 +138,10 @@ pub fn decode_method(payload: &[u8]) -> Result<AMQPClass, FrameError> {
 }
 
 fn decode_header(mut payload: Bytes) -> Result<ContentHeader, FrameError> {
+    // Where a method has its number, a header has zero.
+    if payload.get(2..4) != Some(&[0, 0]) && decode_method(&payload).is_ok() {
+        return Err(FrameError::MethodAsHeader);
+    }
     if payload.len() < 12 {
         return Err(FrameError::Syntax("header"));
     }

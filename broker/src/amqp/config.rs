@@ -35,6 +35,8 @@ pub struct AmqpConfig {
     /// How long a client may keep a message that it neither acks nor gives back, before its channel is closed; zero: as
     /// long as it likes.
     pub consumer_timeout: Duration,
+    /// The delivery limit of new quorum queues for which neither their declaration nor a policy names one.
+    pub delivery_limit: Option<u32>,
     /// Clients that connect by TLS with a certificate may log in as the user that this part of it names.
     pub certificate_login: Option<CertificateName>,
     /// How long a client may take to log in.
@@ -73,6 +75,7 @@ impl Default for AmqpConfig {
             contents_max: u64::MAX,
             window: 4096,
             consumer_timeout: CONSUMER_TIMEOUT,
+            delivery_limit: None,
             certificate_login: None,
             handshake_timeout: Duration::from_secs(10),
             connections_max: usize::MAX,

@@ -39,6 +39,9 @@ use crate::{
 /// How long a client may take to answer `connection.close`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a client has to close its socket first, after `connection.close-ok`. Some report an error otherwise.
+const HANG_UP_GRACE: Duration = Duration::from_millis(200);
+
 /// How long channels may go on with what the client had asked for when its connection ended. Publishes and settles
 /// need no time; a request that waits for the cluster holds up those behind it.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
@@ -278,6 +281,11 @@ impl<P: Platform> Connection<P> {
         {
             let close_ok = connection::AMQPMethod::CloseOk(connection::CloseOk {});
             self.outgoing.method(0, &AMQPClass::Connection(close_ok));
+            tokio::select! {
+                biased;
+                () = until_end(&mut incoming) => {}
+                () = self.server.cluster.platform().sleep(HANG_UP_GRACE) => {}
+            }
         }
         match &end {
             // Whoever asked by HTTP has its answer.

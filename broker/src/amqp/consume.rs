@@ -112,6 +112,7 @@ impl<P: Platform> Channel<P> {
             self.permit_queue(Right::Read, &wanted).await?;
         }
         let (name, queue) = self.existing_queue(&wanted).await?;
+        self.note_timeout(&name, &queue);
         let in_use = || AmqpError::new(ReplyCode::AccessRefused, format!("queue {} in exclusive use", Named(&name)));
         if consume.exclusive && queue.spec.arguments.get(SINGLE_ACTIVE) == Some(&Value::Bool(true)) {
             return Err(in_use());
@@ -190,6 +191,7 @@ impl<P: Platform> Channel<P> {
     pub(super) async fn get(&mut self, get: &basic::Get) -> Result<(), AmqpError> {
         self.permit_queue(Right::Read, get.queue.as_str()).await?;
         let (name, queue) = self.existing_queue(get.queue.as_str()).await?;
+        self.note_timeout(&name, &queue);
         let platform = self.cluster().platform();
         let acks = acks(get.no_ack);
         let held = if platform.sabotaged(Sabotage::GetSettles) { Acks::Automatic } else { acks };

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     cluster::GENERATED,
+    level,
     platform::{GroupId, Platform, Sabotage},
     queue::{Operation, Outcome},
     routing::{
@@ -220,7 +221,13 @@ impl<P: Platform> Channel<P> {
         }
         let size = spec.group_size().unwrap_or(DEFAULT_GROUP_SIZE);
         let placement = self.meanwhile(async move { cluster.placement(size).await }).await;
-        let declare = MetaOperation::DeclareQueue { name: name.to_owned(), spec: spec.clone(), placement };
+        let spec = match self.parts.server.config.delivery_limit {
+            Some(limit) if self.cluster().all_have(level::DEFAULT_LIMIT) => {
+                spec.with_default_limit(limit, self.cluster().meta().policies(), split(name))
+            }
+            _ => spec.clone(),
+        };
+        let declare = MetaOperation::DeclareQueue { name: name.to_owned(), spec, placement };
         match self.change_meta(declare).await? {
             MetaOutcome::Queue { created, .. } => Ok(created),
             other => Err(AmqpError::new(ReplyCode::InternalError, format!("queue.declare came to {other:?}"))),

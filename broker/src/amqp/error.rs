@@ -146,6 +146,7 @@ impl From<FrameError> for AmqpError {
         let code = match error {
             FrameError::UnknownType(_) | FrameError::TooLarge { .. } | FrameError::BadEnd(_) => ReplyCode::FrameError,
             FrameError::Syntax(_) | FrameError::TooDeep => ReplyCode::SyntaxError,
+            FrameError::MethodAsHeader => ReplyCode::UnexpectedFrame,
             FrameError::PrefetchSize(_) => ReplyCode::NotImplemented,
         };
         let cause = if matches!(error, FrameError::PrefetchSize(_)) { (60, 10) } else { (0, 0) };

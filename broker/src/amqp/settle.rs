@@ -79,7 +79,8 @@ impl<P: Platform> Channel<P> {
             let channel = self.parts.id + u64::from(next);
             let sequence = self.cluster().submit(group, Operation::Settle { channel, messages, settle });
             self.settling.insert(group, sequence);
-            if settle == Settle::Drop {
+            // What comes back may be one too many, or have come back too often.
+            if settle != Settle::Ack {
                 self.given_up.insert(group, sequence);
             }
         }

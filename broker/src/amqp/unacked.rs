@@ -1,6 +1,9 @@
 //! What a channel has delivered and its client has not settled yet.
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    time::Duration,
+};
 
 use crate::{platform::GroupId, queue::MessageNumber};
 
@@ -19,8 +22,9 @@ pub(super) struct Unacked {
     /// How many of the held ones came through consumers, and through each.
     consumed: u32,
     by_consumer: BTreeMap<u64, u32>,
-    /// How often somebody has looked at how old the held ones are.
-    looks: u32,
+    /// The times of the last look at how old the held ones are, and of the next.
+    looked: Duration,
+    next_look: Duration,
 }
 
 /// Deliveries that were taken out to be settled, by tag.
@@ -58,8 +62,8 @@ struct Held {
     number: MessageNumber,
     /// `None`: it was got.
     consumer: Option<u64>,
-    /// The looks before it was delivered.
-    since: u32,
+    /// The first look after it was delivered.
+    since: Duration,
 }
 
 /// Messages to settle, by queue, in the order of delivery.
@@ -79,16 +83,27 @@ impl Unacked {
     /// The tag for a delivery that the client must settle, to `consumer` or to a get.
     pub(super) fn hold(&mut self, group: GroupId, number: MessageNumber, consumer: Option<u64>) -> u64 {
         let tag = self.next_tag();
-        let since = self.looks;
+        let since = self.next_look;
         self.put_back(Taken(BTreeMap::from([(tag, Held { group, number, consumer, since })])));
         tag
     }
 
-    /// Looks at the oldest delivery that is not settled: how many looks there have been since, with this one; 0 if
-    /// there is none.
-    pub(super) fn look(&mut self) -> u32 {
-        self.looks = self.looks.saturating_add(1);
-        self.held.values().next().map_or(0, |held| self.looks - held.since)
+    /// The next look comes so long after the last one.
+    pub(super) fn look_after(&mut self, between: Duration) {
+        self.next_look = self.looked + between;
+        // Those that waited for a later look, which does not come now.
+        let next = self.next_look;
+        self.held.values_mut().rev().take_while(|held| held.since > next).for_each(|held| held.since = next);
+    }
+
+    /// How long the oldest delivery of each queue has been held, at least.
+    pub(super) fn look(&mut self) -> BTreeMap<GroupId, Duration> {
+        self.looked = self.next_look;
+        let mut ages = BTreeMap::new();
+        for held in self.held.values() {
+            ages.entry(held.group).or_insert(self.looked.saturating_sub(held.since));
+        }
+        ages
     }
 
     /// How many deliveries are not settled.
@@ -244,15 +259,21 @@ mod tests {
     }
 
     #[test]
-    fn looks_are_counted_since_the_oldest_delivery() {
+    fn ages_count_from_the_first_look_after_a_delivery() {
+        let look = |unacked: &mut Unacked| {
+            unacked.look_after(Duration::from_secs(1));
+            unacked.look().into_iter().map(|(group, age)| (group, age.as_secs())).collect::<Vec<_>>()
+        };
         let mut unacked = Unacked::default();
-        assert_eq!(unacked.look(), 0);
+        unacked.look_after(Duration::from_secs(60));
         unacked.hold(QUEUE, MessageNumber(11), Some(7));
-        assert_eq!(unacked.look(), 1);
+        assert_eq!(look(&mut unacked), [(QUEUE, 0)]);
+        unacked.look_after(Duration::from_secs(1));
         unacked.hold(QUEUE, MessageNumber(12), None);
-        assert_eq!(unacked.look(), 2);
+        unacked.hold(OTHER, MessageNumber(13), None);
+        assert_eq!(look(&mut unacked), [(QUEUE, 1), (OTHER, 0)]);
         assert!(take(&mut unacked, 1, false).is_ok());
-        assert_eq!(unacked.look(), 2);
+        assert_eq!(look(&mut unacked), [(QUEUE, 1), (OTHER, 1)]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ impl<P: Platform> Management<P> {
         let queues: Vec<Json> = queues
             .map(|(full_name, queue)| {
                 let (vhost, name) = split(full_name);
-                let arguments = super::values::arguments(&queue.spec.arguments);
+                let arguments = super::values::arguments(&queue.spec.declared_arguments());
                 let queue = json!({"name": name, "vhost": vhost, "durable": queue.spec.durable, "auto_delete": queue.spec.auto_delete, "arguments": arguments});
                 keep(queue, &["name", "durable", "auto_delete", "arguments"])
             })

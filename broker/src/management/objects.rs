@@ -91,7 +91,9 @@ impl<P: Platform> Management<P> {
         let queue = json!({
             "name": name, "vhost": vhost, "type": kind, "state": place.state,
             "durable": spec.durable, "exclusive": spec.exclusive, "auto_delete": spec.auto_delete,
-            "arguments": values::arguments(&spec.arguments), "policy": policy, "operator_policy": operator_policy,
+            "arguments": values::arguments(&spec.declared_arguments()),
+            "delivery_limit": meta.policies().delivery_limit(vhost, name, &spec.arguments),
+            "policy": policy, "operator_policy": operator_policy,
             "effective_policy_definition": values::arguments(&ruled),
             "node": node, "leader": node, "members": names(&place.voters), "online": names(&place.online),
         });

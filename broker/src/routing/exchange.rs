@@ -1,13 +1,16 @@
 //! An exchange: what was declared, what is bound to it, and how it chooses among its bindings.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt,
-};
+use std::{collections::BTreeSet, fmt};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Arguments, Named, Refusal, Value, delay, headers, split, topic::Topics};
+use super::{
+    Arguments, Named, Refusal, Value, delay,
+    headers::Headers,
+    split,
+    topic::Topics,
+    trie::{ROOT, Trie},
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExchangeKind {
@@ -164,18 +167,21 @@ pub struct Exchange {
 /// The bindings as the exchange's kind looks them up. Several may differ in their arguments only, so they are counted.
 #[derive(Clone, Debug)]
 enum Index {
-    Direct(BTreeMap<String, BTreeMap<Destination, u32>>),
+    /// One step: the key.
+    Direct(Trie<String>),
+    /// No step at all.
+    Fanout(Trie<()>),
     Topic(Topics),
-    /// All bindings are looked at.
-    None,
+    Headers(Headers),
 }
 
 impl Exchange {
     pub(super) fn new(spec: ExchangeSpec) -> Self {
         let index = match spec.kind {
-            ExchangeKind::Direct => Index::Direct(BTreeMap::new()),
+            ExchangeKind::Direct => Index::Direct(Trie::default()),
             ExchangeKind::Topic => Index::Topic(Topics::default()),
-            ExchangeKind::Fanout | ExchangeKind::Headers => Index::None,
+            ExchangeKind::Fanout => Index::Fanout(Trie::default()),
+            ExchangeKind::Headers => Index::Headers(Headers::default()),
         };
         Self { spec, ruled_alternate: None, bindings: BTreeSet::new(), index }
     }
@@ -193,14 +199,12 @@ impl Exchange {
     pub(super) fn bind(&mut self, binding: &Binding) -> bool {
         let new = self.bindings.insert(binding.clone());
         if new {
-            let Binding { to, routing_key, .. } = binding;
+            let Binding { to, routing_key, arguments } = binding;
             match &mut self.index {
-                Index::Direct(keys) => {
-                    let to = keys.entry(routing_key.clone()).or_default().entry(to.clone()).or_default();
-                    *to += 1;
-                }
+                Index::Direct(keys) => keys.add([routing_key.clone()], to),
+                Index::Fanout(all) => all.add([], to),
                 Index::Topic(topics) => topics.add(routing_key, to),
-                Index::None => {}
+                Index::Headers(conditions) => conditions.add(arguments, to),
             }
         }
         new
@@ -210,21 +214,12 @@ impl Exchange {
     pub(super) fn unbind(&mut self, binding: &Binding) -> bool {
         let known = self.bindings.remove(binding);
         if known {
-            let Binding { to, routing_key, .. } = binding;
+            let Binding { to, routing_key, arguments } = binding;
             match &mut self.index {
-                Index::Direct(keys) => {
-                    let destinations = keys.get_mut(routing_key).expect("a binding is indexed by its key");
-                    let count = destinations.get_mut(to).expect("a binding is indexed by its destination");
-                    *count -= 1;
-                    if *count == 0 {
-                        destinations.remove(to);
-                    }
-                    if destinations.is_empty() {
-                        keys.remove(routing_key);
-                    }
-                }
+                Index::Direct(keys) => keys.remove([routing_key.clone()], to),
+                Index::Fanout(all) => all.remove([], to),
                 Index::Topic(topics) => topics.remove(routing_key, to),
-                Index::None => {}
+                Index::Headers(conditions) => conditions.remove(arguments, to),
             }
         }
         known
@@ -246,14 +241,12 @@ impl Exchange {
     pub(super) fn matching<'a>(&'a self, routing_keys: &[&str], headers: &Arguments) -> BTreeSet<&'a Destination> {
         match &self.index {
             Index::Direct(keys) => {
-                routing_keys.iter().filter_map(|key| keys.get(*key)).flat_map(BTreeMap::keys).collect()
+                let places = routing_keys.iter().filter_map(|key| keys.at(ROOT).next.get(*key));
+                places.flat_map(|place| keys.at(*place).here.keys()).collect()
             }
             Index::Topic(topics) => routing_keys.iter().flat_map(|key| topics.matching(key)).collect(),
-            Index::None if self.spec.kind == ExchangeKind::Fanout => self.bindings.iter().map(|one| &one.to).collect(),
-            Index::None => {
-                let matching = self.bindings.iter().filter(|binding| headers::matches(&binding.arguments, headers));
-                matching.map(|binding| &binding.to).collect()
-            }
+            Index::Fanout(all) => all.at(ROOT).here.keys().collect(),
+            Index::Headers(conditions) => conditions.matching(headers),
         }
     }
 }

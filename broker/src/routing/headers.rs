@@ -1,6 +1,13 @@
 //! The headers exchange: bindings whose arguments match a message's headers.
+//!
+//! The conditions of all bindings are one trie, of which a message walks only the paths that it satisfies.
 
-use super::{Arguments, Refusal, Value};
+use std::collections::BTreeSet;
+
+use super::{
+    Arguments, Destination, Refusal, Value,
+    trie::{ROOT, Trie},
+};
 
 const MATCH: &str = "x-match";
 
@@ -18,21 +25,105 @@ pub(super) fn check(arguments: &Arguments) -> Result<(), Refusal> {
     }
 }
 
-/// Whether a binding with `arguments` takes a message with `headers`. A value of void asks only that the header is
-/// there; names that begin with `x-` count only if `x-match` says so.
-pub(super) fn matches(arguments: &Arguments, headers: &Arguments) -> bool {
+/// A header's name and value. Void asks only that the header is there.
+type Condition = (String, Value);
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Headers(Trie<Condition>);
+
+impl Headers {
+    pub(super) fn add(&mut self, arguments: &Arguments, destination: &Destination) {
+        paths(arguments).into_iter().for_each(|path| self.0.add(path, destination));
+    }
+
+    /// Takes back one [`Self::add`].
+    pub(super) fn remove(&mut self, arguments: &Arguments, destination: &Destination) {
+        paths(arguments).into_iter().for_each(|path| self.0.remove(path, destination));
+    }
+
+    /// Where a message with `headers` goes.
+    pub(super) fn matching(&self, headers: &Arguments) -> BTreeSet<&Destination> {
+        let satisfied =
+            |(name, value): (&String, &Value)| [(name.clone(), Value::Void), (name.clone(), value.canonical())];
+        let satisfied: BTreeSet<Condition> = headers.iter().flat_map(satisfied).collect();
+        let (mut found, mut left) = (BTreeSet::new(), vec![ROOT]);
+        while let Some(place) = left.pop() {
+            let node = self.0.at(place);
+            found.extend(node.here.keys());
+            // Either may be many: the fewer ones are looked up among the others.
+            if node.next.len() < satisfied.len() {
+                left.extend(node.next.iter().filter(|(step, _)| satisfied.contains(step)).map(|(_, next)| next));
+            } else {
+                left.extend(satisfied.iter().filter_map(|step| node.next.get(step)));
+            }
+        }
+        found
+    }
+}
+
+/// A binding takes a message that satisfies all of one path. Names that begin with `x-` count only if `x-match` says so.
+fn paths(arguments: &Arguments) -> Vec<Vec<Condition>> {
     let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
     let with_x = how.ends_with("-with-x");
-    let mut wanted = arguments.iter().filter(|(name, _)| *name != MATCH && (with_x || !name.starts_with("x-")));
-    let holds = |(name, wanted): (&String, &Value)| {
-        headers.get(name).is_some_and(|value| *wanted == Value::Void || wanted.equals(value))
-    };
-    if how.starts_with("any") { wanted.any(holds) } else { wanted.all(holds) }
+    let wanted = arguments.iter().filter(|(name, _)| *name != MATCH && (with_x || !name.starts_with("x-")));
+    let conditions = wanted.map(|(name, value)| (name.clone(), value.canonical()));
+    if how.starts_with("any") { conditions.map(|one| vec![one]).collect() } else { vec![conditions.collect()] }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::{
+        collection::{btree_map, vec},
+        prelude::*,
+        sample::select,
+    };
+
     use super::*;
+
+    fn matches(arguments: &Arguments, headers: &Arguments) -> bool {
+        let mut index = Headers::default();
+        index.add(arguments, &Destination::Queue("q".into()));
+        !index.matching(headers).is_empty()
+    }
+
+    /// One binding by itself.
+    fn naive(arguments: &Arguments, headers: &Arguments) -> bool {
+        let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
+        let with_x = how.ends_with("-with-x");
+        let mut wanted = arguments.iter().filter(|(name, _)| *name != MATCH && (with_x || !name.starts_with("x-")));
+        let holds = |(name, wanted): (&String, &Value)| {
+            headers.get(name).is_some_and(|value| *wanted == Value::Void || wanted.canonical() == value.canonical())
+        };
+        if how.starts_with("any") { wanted.any(holds) } else { wanted.all(holds) }
+    }
+
+    fn tables() -> impl Strategy<Value = Arguments> {
+        let values = vec![Value::Void, Value::Integer(1), Value::Float(1f64.to_bits()), Value::text("1")];
+        btree_map(select(["a", "b", "c", "x-d"].map(str::to_owned).to_vec()), select(values), 0..4)
+    }
+
+    proptest! {
+        #[test]
+        fn the_trie_agrees_with_a_look_at_each_binding_while_they_go(
+            bindings in vec((tables(), select(vec!["all", "any", "all-with-x", "any-with-x"]), "[p-z]"), 0..16),
+            headers in tables(),
+        ) {
+            let (mut index, mut left) = (Headers::default(), Vec::new());
+            for (mut arguments, how, queue) in bindings {
+                arguments.insert(MATCH.to_owned(), Value::text(how));
+                let to = Destination::Queue(queue);
+                index.add(&arguments, &to);
+                left.push((arguments, to));
+            }
+            while !left.is_empty() {
+                let expected = left.iter().filter(|(arguments, _)| naive(arguments, &headers)).map(|(_, to)| to);
+                prop_assert_eq!(index.matching(&headers), expected.collect::<BTreeSet<_>>());
+                let (arguments, to) = left.swap_remove(0);
+                index.remove(&arguments, &to);
+            }
+            prop_assert_eq!(index.0.places(), 1);
+        }
+    }
 
     fn table(fields: &[(&str, Value)]) -> Arguments {
         fields.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect()

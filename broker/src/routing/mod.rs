@@ -6,6 +6,7 @@
 mod access;
 mod command;
 mod delay;
+mod delivery_limit;
 mod exchange;
 mod formats;
 mod headers;
@@ -18,6 +19,7 @@ mod rules;
 mod snapshot;
 mod state;
 mod topic;
+mod trie;
 mod value;
 mod vhost;
 
@@ -32,7 +34,7 @@ pub use policy::{AppliesTo, Policies, Policy, PolicyKey};
 pub(crate) use queue::SINGLE_ACTIVE;
 pub use queue::{GROUP_SIZE, Home, QueueRecord, QueueSpec};
 pub use refusal::{Refusal, RefusalCode};
-pub(crate) use rules::{TIME_MAX, means_something, wrong_argument};
+pub(crate) use rules::{CONSUMER_TIMEOUT, TIME_MAX, means_something, wrong_argument};
 pub use snapshot::RestoreError;
 pub use state::MetaState;
 pub use value::{Arguments, Value};

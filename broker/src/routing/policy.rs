@@ -6,7 +6,10 @@ use fancy_regex::Regex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{ALTERNATE_EXCHANGE, Arguments, Refusal, Value, full_name, split, wrong_argument};
+use super::{
+    ALTERNATE_EXCHANGE, Arguments, Refusal, Value, delivery_limit::DELIVERY_LIMIT, full_name, queue::is_quorum, split,
+    wrong_argument,
+};
 
 /// Whose word it is: an operator's limits count beside any other policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,9 +43,6 @@ const DECLARED_ONLY: [&str; 4] = ["queue-type", "quorum-initial-group-size", "ma
 
 /// Numbers: of several the lowest counts.
 const LIMITS: [&str; 5] = ["message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit"];
-
-/// What only quorum queues know in RabbitMQ: by a policy for all queues, others would lose messages that nobody meant.
-const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
 /// How RabbitMQ is to mirror classic queues. Every durable queue has replicas here.
 const MIRRORING: &str = "ha-";
@@ -175,11 +175,19 @@ impl Policies {
     /// always has: a replicated queue begins with that, for a moment.
     pub fn in_force(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         let mut arguments = self.applied(vhost, name, declared);
-        if !is_quorum(declared) {
-            arguments.remove(DELIVERY_LIMIT);
-            arguments.extend(declared.get_key_value(DELIVERY_LIMIT).map(|(name, limit)| (name.clone(), limit.clone())));
-        }
+        match self.delivery_limit(vhost, name, declared) {
+            Some(limit) => arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(limit)),
+            None => arguments.remove(DELIVERY_LIMIT),
+        };
         arguments
+    }
+
+    /// What the policies of a queue say in place of an `argument` that is a number.
+    pub(crate) fn numbers(&self, vhost: &str, name: &str, argument: &str) -> impl Iterator<Item = i64> {
+        [false, true].into_iter().filter_map(move |operator| {
+            let (_, policy) = self.matching(operator, vhost, name, AppliesTo::Queues)?;
+            policy.definition.get(argument.trim_start_matches("x-"))?.as_integer()
+        })
     }
 
     /// The arguments by which a queue goes that was declared with `declared`: of two limits the lower one counts,
@@ -207,10 +215,6 @@ impl Policies {
         let (_, policy) = self.matching(false, vhost, name, AppliesTo::Exchanges)?;
         Some(full_name(vhost, policy.definition.get(ALTERNATE_EXCHANGE).and_then(Value::as_text)?))
     }
-}
-
-fn is_quorum(declared: &Arguments) -> bool {
-    declared.get("x-queue-type").and_then(Value::as_text) == Some("quorum")
 }
 
 #[cfg(test)]

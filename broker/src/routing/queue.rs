@@ -55,9 +55,10 @@ impl QueueSpec {
         if let Some((flag, received, current)) = flags.into_iter().find(|(_, received, current)| received != current) {
             return Err(Refusal::inequivalent(flag, "queue", name, received, current));
         }
-        COMPARED.into_iter().try_for_each(|argument| {
-            Refusal::compare_argument(argument, "queue", name, &self.arguments, &current.arguments)
-        })
+        let declared = current.declared_arguments();
+        COMPARED
+            .into_iter()
+            .try_for_each(|argument| Refusal::compare_argument(argument, "queue", name, &self.arguments, &declared))
     }
 
     /// # Errors
@@ -77,7 +78,7 @@ impl QueueSpec {
         {
             return wrong("x-dead-letter-routing-key", "routing_key_but_no_dlx_defined");
         }
-        let quorum = self.arguments.get("x-queue-type").and_then(Value::as_text) == Some("quorum");
+        let quorum = is_quorum(&self.arguments);
         let flags =
             [(!self.durable, "non-durable"), (self.exclusive, "exclusive-owner"), (self.auto_delete, "auto-delete")];
         match flags.into_iter().find(|(set, _)| *set && quorum) {
@@ -98,6 +99,11 @@ impl QueueSpec {
     pub fn is_replicated(&self) -> bool {
         self.durable && !self.exclusive
     }
+}
+
+/// Whether a declaration asks for a quorum queue by name.
+pub(super) fn is_quorum(declared: &Arguments) -> bool {
+    declared.get("x-queue-type").and_then(Value::as_text) == Some("quorum")
 }
 
 /// Where a queue lives.

@@ -1,9 +1,12 @@
 //! What an argument of a queue may say, whether a declaration or a policy does.
 
-use super::{GROUP_SIZE, SINGLE_ACTIVE, Value, delay::WAITS_FOR};
+use super::{GROUP_SIZE, SINGLE_ACTIVE, Value, delay::WAITS_FOR, delivery_limit};
 
 /// Ten years in milliseconds: what RabbitMQ allows.
 pub(crate) const TIME_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
+
+/// How long a client may keep a message of the queue, in milliseconds.
+pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
 /// What an argument's value may be.
 enum Kind {
@@ -22,7 +25,7 @@ enum Kind {
 }
 
 /// The arguments of a queue that are understood.
-const OF_QUEUES: [(&str, Kind); 21] = [
+const OF_QUEUES: [(&str, Kind); 22] = [
     ("x-queue-type", Kind::OneOf(&["classic", "quorum"])),
     (GROUP_SIZE, Kind::Number(1)),
     ("x-queue-mode", Kind::OneOf(&["default", "lazy"])),
@@ -42,18 +45,18 @@ const OF_QUEUES: [(&str, Kind); 21] = [
     ("x-dead-letter-routing-key", Kind::Text),
     // Each is forwarded at least once, whatever is asked for.
     ("x-dead-letter-strategy", Kind::OneOf(&["at-most-once", "at-least-once"])),
-    ("x-delivery-limit", Kind::Number(0)),
+    ("x-delivery-limit", Kind::Number(-1)),
+    (CONSUMER_TIMEOUT, Kind::Time(1)),
     ("x-max-priority", Kind::Priority),
     (SINGLE_ACTIVE, Kind::Flag),
 ];
 
 /// What RabbitMQ or a plugin of it does, and this broker does not: ignored in silence, it would be missed.
-const ABSENT: [&str; 9] = [
+const ABSENT: [&str; 8] = [
     "x-max-age",
     "x-stream-max-segment-size-bytes",
     "x-stream-filter-size-bytes",
     "x-initial-cluster-size",
-    "x-consumer-timeout",
     "x-message-deduplication",
     "x-cache-size",
     "x-cache-ttl",
@@ -63,7 +66,9 @@ const ABSENT: [&str; 9] = [
 /// Whether an argument of a declaration says something about the queue. All others are the application's own, and
 /// change nothing, as in RabbitMQ.
 pub(crate) fn means_something(name: &str) -> bool {
-    name == WAITS_FOR || ABSENT.contains(&name) || OF_QUEUES.iter().any(|(known, _)| *known == name)
+    [WAITS_FOR, delivery_limit::DEFAULT].contains(&name)
+        || ABSENT.contains(&name)
+        || OF_QUEUES.iter().any(|(known, _)| *known == name)
 }
 
 /// What is wrong with an argument that begins with `x-`, in RabbitMQ's words; `None` if nothing is.
@@ -88,7 +93,7 @@ fn wrong_number(value: &Value, least: i64, most: i64, beyond: &str) -> Option<St
     match value.as_integer() {
         Some(number) if number > most => Some(format!("{{{beyond},{number}}}")),
         Some(number) if number >= least => None,
-        Some(number) if least == 0 => Some(format!("{{value_negative,{number}}}")),
+        Some(number) if least <= 0 => Some(format!("{{value_negative,{number}}}")),
         Some(number) => Some(format!("{number} is less than {least}")),
         None => Some(format!("'{value}' is not a whole number")),
     }

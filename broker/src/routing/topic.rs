@@ -3,98 +3,44 @@
 //! `*` stands for one word and `#` for any number of them. The walk keeps the set of places in the trie that the words
 //! so far lead to, each once, so that no pattern makes it grow beyond the trie.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use super::Destination;
-
-#[derive(Clone, Debug)]
-pub(super) struct Topics {
-    nodes: Vec<Node>,
-    /// Places in `nodes` that are free again.
-    free: Vec<usize>,
-}
+use super::{
+    Destination,
+    trie::{ROOT, Trie},
+};
 
 #[derive(Clone, Debug, Default)]
-struct Node {
-    next: BTreeMap<String, usize>,
-    /// It was reached by a `#`, and so takes any further word.
-    any: bool,
-    /// Where patterns that end here lead, and how many bindings say so.
-    here: BTreeMap<Destination, u32>,
-}
+pub(super) struct Topics(Trie<String>);
 
-const ROOT: usize = 0;
-
-impl Default for Topics {
-    fn default() -> Self {
-        Self { nodes: vec![Node::default()], free: Vec::new() }
-    }
-}
+/// A place in the trie, and whether a `#` leads there, which takes any further word.
+type Place = (usize, bool);
 
 impl Topics {
     pub(super) fn add(&mut self, pattern: &str, destination: &Destination) {
-        let mut at = ROOT;
-        for word in words(pattern) {
-            at = match self.nodes[at].next.get(word) {
-                Some(&next) => next,
-                None => {
-                    let node = Node { any: word == "#", ..Node::default() };
-                    let new = match self.free.pop() {
-                        Some(free) => {
-                            self.nodes[free] = node;
-                            free
-                        }
-                        None => {
-                            self.nodes.push(node);
-                            self.nodes.len() - 1
-                        }
-                    };
-                    self.nodes[at].next.insert(word.to_owned(), new);
-                    new
-                }
-            };
-        }
-        *self.nodes[at].here.entry(destination.clone()).or_default() += 1;
+        self.0.add(words(pattern).map(str::to_owned), destination);
     }
 
     /// Takes back one [`Self::add`].
     pub(super) fn remove(&mut self, pattern: &str, destination: &Destination) {
-        let mut path = vec![(ROOT, "")];
-        for word in words(pattern) {
-            let Some(&next) = self.nodes[path[path.len() - 1].0].next.get(word) else { return };
-            path.push((next, word));
-        }
-        let here = &mut self.nodes[path[path.len() - 1].0].here;
-        let Some(count) = here.get_mut(destination) else { return };
-        *count -= 1;
-        if *count == 0 {
-            here.remove(destination);
-        }
-        while let Some((at, word)) = path.pop()
-            && let Some((parent, _)) = path.last()
-            && self.nodes[at].here.is_empty()
-            && self.nodes[at].next.is_empty()
-        {
-            self.nodes[*parent].next.remove(word);
-            self.free.push(at);
-        }
+        self.0.remove(words(pattern).map(str::to_owned), destination);
     }
 
     /// Where a message with `key` goes.
     pub(super) fn matching(&self, key: &str) -> BTreeSet<&Destination> {
         let mut places = BTreeSet::new();
-        self.reach(ROOT, &mut places);
+        self.reach((ROOT, false), &mut places);
         for word in words(key) {
             let mut next = BTreeSet::new();
-            for &place in &places {
-                let node = &self.nodes[place];
-                if node.any {
-                    self.reach(place, &mut next);
+            for &(place, any) in &places {
+                let node = self.0.at(place);
+                if any {
+                    self.reach((place, any), &mut next);
                 }
                 // A key may have any word, those that are patterns too.
                 for pattern in if word == "*" || word == "#" { ["*", "*"] } else { [word, "*"] } {
                     if let Some(&to) = node.next.get(pattern) {
-                        self.reach(to, &mut next);
+                        self.reach((to, false), &mut next);
                     }
                 }
             }
@@ -103,15 +49,15 @@ impl Topics {
                 break;
             }
         }
-        places.into_iter().flat_map(|place| self.nodes[place].here.keys()).collect()
+        places.into_iter().flat_map(|(place, _)| self.0.at(place).here.keys()).collect()
     }
 
     /// Adds a place, and those that a `#` reaches from there without a word.
-    fn reach(&self, mut place: usize, places: &mut BTreeSet<usize>) {
+    fn reach(&self, mut place: Place, places: &mut BTreeSet<Place>) {
         while places.insert(place)
-            && let Some(&behind) = self.nodes[place].next.get("#")
+            && let Some(&behind) = self.0.at(place.0).next.get("#")
         {
-            place = behind;
+            place = (behind, true);
         }
     }
 }
@@ -198,7 +144,7 @@ mod tests {
             for (at, pattern) in text.iter().enumerate().take(kept) {
                 topics.remove(pattern, &queue(at.to_string()));
             }
-            prop_assert!(topics.nodes[ROOT].next.is_empty() && topics.free.len() + 1 == topics.nodes.len());
+            prop_assert_eq!(topics.0.places(), 1);
         }
     }
 }

@@ -27,14 +27,15 @@ impl Value {
         Self::Text(text.as_bytes().to_vec())
     }
 
-    /// Whether both say the same, whatever kind of number they chose for it.
-    pub(super) fn equals(&self, other: &Self) -> bool {
-        match (self, other) {
-            (Self::Integer(number), Self::Float(bits)) | (Self::Float(bits), Self::Integer(number)) => {
-                f64::from_bits(*bits) == *number as f64
+    /// The same for all values that say the same, whatever kind of number they chose for it.
+    pub(super) fn canonical(&self) -> Self {
+        if let Self::Float(bits) = self {
+            let number = f64::from_bits(*bits);
+            if number as i64 as f64 == number {
+                return Self::Integer(number as i64);
             }
-            _ => self == other,
         }
+        self.clone()
     }
 
     /// The text, if it is one.

@@ -6,6 +6,7 @@ use std::{cell::RefCell, collections::BTreeMap, fmt};
 
 use crate::{
     platform::{GroupId, NodeId, Observation},
+    queue::Reason,
     routing::Named,
 };
 
@@ -19,6 +20,8 @@ struct Known {
     name: String,
     /// Who votes. Empty: not heard yet.
     voters: Vec<NodeId>,
+    /// How many messages have come back more often than the queue allows.
+    over_limit: u64,
 }
 
 impl Journal {
@@ -31,7 +34,7 @@ impl Journal {
                 } else {
                     format!("queue {}", Named(queue))
                 };
-                self.groups.borrow_mut().insert(*group, Known { name, voters: Vec::new() });
+                self.groups.borrow_mut().insert(*group, Known { name, voters: Vec::new(), over_limit: 0 });
             }
             Observation::GroupClosed { group } => drop(self.groups.borrow_mut().remove(group)),
             Observation::BecameLeader { group, term } => {
@@ -45,6 +48,16 @@ impl Journal {
                     tracing::info!("{} vote in {} from now on", Nodes(voters), known.name);
                 }
                 known.voters = voters.to_vec();
+            }),
+            Observation::GivenUp { group, reason: Reason::DeliveryLimit, .. } => self.of(*group, |known| {
+                known.over_limit += 1;
+                if known.over_limit.is_power_of_two() {
+                    let (name, so_far) = (&known.name, known.over_limit);
+                    tracing::warn!(
+                        so_far,
+                        "{name} gave up a message that came back more often than its delivery limit"
+                    );
+                }
             }),
             Observation::Started { .. }
             | Observation::Recovered(_)

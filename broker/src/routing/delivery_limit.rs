@@ -1,0 +1,103 @@
+//! How often a queue lets a message come back: by its declaration, by policies, or else by default.
+//!
+//! The default is that of the node through which the queue was declared, and is stored among its arguments. So all
+//! replicas agree on it, and a queue that began without one never gets one by an upgrade.
+
+use super::{Arguments, Policies, QueueSpec, Value, queue::is_quorum};
+
+/// A negative one is none.
+pub(crate) const DELIVERY_LIMIT: &str = "x-delivery-limit";
+
+/// The default. Where it is stored, the client has named no [`DELIVERY_LIMIT`]. No client may name it.
+pub(super) const DEFAULT: &str = "x-warren-default-delivery-limit";
+
+impl QueueSpec {
+    /// What to store of a new queue, where quorum queues have the limit `default`.
+    pub(crate) fn with_default_limit(&self, default: u32, policies: &Policies, (vhost, name): (&str, &str)) -> Self {
+        let mut spec = self.clone();
+        if is_quorum(&self.arguments) && !self.arguments.contains_key(DELIVERY_LIMIT) {
+            spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
+            // A queue begins with the lower one of this and a policy's.
+            if policies.numbers(vhost, name, DELIVERY_LIMIT).next().is_none() {
+                spec.arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(default.into()));
+            }
+        }
+        spec
+    }
+
+    /// The arguments as the client gave them.
+    pub(crate) fn declared_arguments(&self) -> Arguments {
+        let mut arguments = self.arguments.clone();
+        if arguments.remove(DEFAULT).is_some() {
+            arguments.remove(DELIVERY_LIMIT);
+        }
+        arguments
+    }
+}
+
+impl Policies {
+    /// The limit of a queue with the `stored` arguments. Policies count for quorum queues only, as in RabbitMQ: by one
+    /// for all queues, others would lose messages that nobody meant.
+    pub(crate) fn delivery_limit(&self, vhost: &str, name: &str, stored: &Arguments) -> Option<i64> {
+        let number = |argument| stored.get(argument).and_then(Value::as_integer);
+        let default = number(DEFAULT);
+        let declared = number(DELIVERY_LIMIT).filter(|_| default.is_none());
+        let ruled = self.numbers(vhost, name, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
+        let lowest = ruled.chain(declared).min_by_key(|limit| (*limit < 0, *limit));
+        lowest.or(default).filter(|limit| *limit >= 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::routing::{AppliesTo, Policy, PolicyKey};
+
+    fn policies(limit: Option<i64>) -> Policies {
+        let policy = |limit| {
+            let definition = Arguments::from([("delivery-limit".to_owned(), Value::Integer(limit))]);
+            let key = PolicyKey { operator: false, vhost: "/".into(), name: "all".into() };
+            (key, Policy { pattern: String::new(), applies_to: AppliesTo::All, priority: 0, definition })
+        };
+        Policies::of(limit.map(policy).into_iter().collect())
+    }
+
+    fn spec(kind: &str, limit: Option<i64>) -> QueueSpec {
+        let mut arguments = Arguments::from([("x-queue-type".to_owned(), Value::text(kind))]);
+        arguments.extend(limit.map(|limit| (DELIVERY_LIMIT.to_owned(), Value::Integer(limit))));
+        QueueSpec { arguments, ..QueueSpec::default() }
+    }
+
+    #[test]
+    fn the_default_counts_for_quorum_queues_of_which_nobody_says_otherwise() {
+        for (kind, declared, ruled, expected) in [
+            ("quorum", None, None, Some(20)),
+            ("classic", None, None, None),
+            ("quorum", Some(50), None, Some(50)),
+            ("quorum", Some(-1), None, None),
+            ("quorum", None, Some(50), Some(50)),
+            ("quorum", None, Some(-1), None),
+            ("quorum", Some(-1), Some(50), Some(50)),
+            ("quorum", Some(3), Some(-1), Some(3)),
+        ] {
+            // Whichever policy there was when the queue was declared.
+            for at_first in [None, Some(7)] {
+                let spec = spec(kind, declared);
+                let stored = spec.with_default_limit(20, &policies(at_first), ("/", "q"));
+                let limit = policies(ruled).delivery_limit("/", "q", &stored.arguments);
+                assert_eq!(limit, expected, "{kind}, declared {declared:?}, by policy {ruled:?}");
+                assert_eq!(stored.declared_arguments(), spec.arguments);
+                assert!(spec.equivalent("q", &stored).is_ok());
+            }
+        }
+    }
+
+    #[test]
+    fn a_queue_begins_with_a_policys_higher_limit_and_an_older_queue_has_no_default() {
+        let higher = policies(Some(50));
+        let stored = spec("quorum", None).with_default_limit(20, &higher, ("/", "q"));
+        assert_eq!(higher.applied("/", "q", &stored.arguments)[DELIVERY_LIMIT], Value::Integer(50));
+        assert!(stored.check("q").is_err(), "a client cannot name the default");
+        assert_eq!(policies(None).delivery_limit("/", "q", &spec("quorum", None).arguments), None);
+    }
+}

@@ -1,0 +1,92 @@
+//! Bindings by the steps that lead to them: the words of a topic pattern, or the conditions on headers.
+
+use std::collections::BTreeMap;
+
+use super::Destination;
+
+#[derive(Clone, Debug)]
+pub(super) struct Trie<Step> {
+    nodes: Vec<Node<Step>>,
+    /// Places in `nodes` that are free again.
+    free: Vec<usize>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Node<Step> {
+    /// The place behind each step.
+    pub(super) next: BTreeMap<Step, usize>,
+    /// Where paths that end here lead, and how many bindings say so.
+    pub(super) here: BTreeMap<Destination, u32>,
+}
+
+/// The place before the first step.
+pub(super) const ROOT: usize = 0;
+
+impl<Step> Node<Step> {
+    fn empty() -> Self {
+        Self { next: BTreeMap::new(), here: BTreeMap::new() }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.next.is_empty() && self.here.is_empty()
+    }
+}
+
+impl<Step> Default for Trie<Step> {
+    fn default() -> Self {
+        Self { nodes: vec![Node::empty()], free: Vec::new() }
+    }
+}
+
+impl<Step: Ord> Trie<Step> {
+    pub(super) fn at(&self, place: usize) -> &Node<Step> {
+        &self.nodes[place]
+    }
+
+    pub(super) fn add(&mut self, path: impl IntoIterator<Item = Step>, destination: &Destination) {
+        let mut at = ROOT;
+        for step in path {
+            at = match self.nodes[at].next.get(&step) {
+                Some(&next) => next,
+                None => {
+                    let new = self.free.pop().unwrap_or_else(|| {
+                        self.nodes.push(Node::empty());
+                        self.nodes.len() - 1
+                    });
+                    self.nodes[at].next.insert(step, new);
+                    new
+                }
+            };
+        }
+        *self.nodes[at].here.entry(destination.clone()).or_default() += 1;
+    }
+
+    /// Takes back one [`Self::add`].
+    pub(super) fn remove(&mut self, path: impl IntoIterator<Item = Step>, destination: &Destination) {
+        let (mut at, mut taken) = (ROOT, Vec::new());
+        for step in path {
+            let Some(&next) = self.nodes[at].next.get(&step) else { return };
+            taken.push((at, step));
+            at = next;
+        }
+        let here = &mut self.nodes[at].here;
+        let Some(count) = here.get_mut(destination) else { return };
+        *count -= 1;
+        if *count == 0 {
+            here.remove(destination);
+        }
+        while self.nodes[at].is_empty()
+            && let Some((parent, step)) = taken.pop()
+        {
+            self.nodes[parent].next.remove(&step);
+            self.free.push(at);
+            at = parent;
+        }
+    }
+
+    /// How many places are in use, with the root.
+    #[cfg(test)]
+    pub(super) fn places(&self) -> usize {
+        self.nodes.len() - self.free.len()
+    }
+}
