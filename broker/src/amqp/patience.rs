@@ -1,8 +1,8 @@
 //! A client that neither acks a message nor gives it back loses its channel after a while, and others get what it held:
 //! a worker that hangs would keep it for ever.
 //!
-//! A channel looks at what it has delivered every so often, and adds up the times between its looks instead of reading a
-//! clock for each message. A queue's declaration or policy may name another timeout than the node's.
+//! A channel looks at what it has delivered every so often, and adds up the times between its looks instead of reading
+//! a clock for each message. A queue's declaration or policy may name another timeout than the node's.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

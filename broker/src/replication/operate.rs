@@ -225,8 +225,8 @@ impl Group {
         }
     }
 
-    /// Commits an empty entry behind a change of members. It brings the others the news that the change is committed, and
-    /// they write that with it. Else, if all nodes failed now, most of them would count by the old members again.
+    /// Commits an empty entry behind a change of members. It brings the others the news that the change is committed,
+    /// and they write that with it. Else, if all nodes failed now, most of them would count by the old members again.
     fn confirm_change(&mut self) {
         // While it hands over, the next leader's first entry does the same.
         if self.leads() && self.node.propose(Vec::new(), Vec::new()).is_ok() {

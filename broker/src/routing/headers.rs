@@ -61,7 +61,7 @@ impl Headers {
     }
 }
 
-/// A binding takes a message that satisfies all of one path. Names that begin with `x-` count only if `x-match` says so.
+/// A binding takes a message that satisfies all of one path. Names that begin with `x-` count only on demand.
 fn paths(arguments: &Arguments) -> Vec<Vec<Condition>> {
     let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
     let with_x = how.ends_with("-with-x");

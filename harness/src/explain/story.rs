@@ -28,8 +28,10 @@ pub struct Story {
     pub faults: Vec<FaultRecord>,
     /// The broken invariant with its witness.
     pub broken: Option<InvariantResult>,
-    /// The other invariants that were violated, and how.
+    /// The other invariants that were violated.
     pub also: Vec<String>,
+    /// The same, each with its sentence.
+    pub(crate) also_explained: Vec<String>,
     /// The messages that it is about.
     pub lives: Vec<Life>,
 }
@@ -39,7 +41,7 @@ impl Story {
     pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
         let mut violated = record.violated();
         let broken = violated.next().cloned();
-        let mut also: Vec<String> = violated.map(named).collect();
+        let mut others: Vec<_> = violated.collect();
         let names = match message {
             Some(message) => vec![message.clone()],
             None => broken.iter().flat_map(|result| messages_of(narrator, result)).take(MESSAGES_MAX).collect(),
@@ -76,7 +78,7 @@ impl Story {
         prose.extend(lives.iter().map(|life| told(narrator, life)));
         prose.extend(faults.iter().map(fault_told));
         if message.is_some() {
-            also = Vec::new();
+            others.clear();
         }
         let seed = format!("{} seed {}", record.scenario.name, record.seed);
         let headline = match (message, &broken) {
@@ -93,7 +95,8 @@ impl Story {
                 None => format!("{seed} passed: there is nothing to explain; name a message with --message"),
             },
         };
-        Self { headline, prose, faults, broken: broken.filter(|_| message.is_none()), also, lives }
+let (also, also_explained) = others.into_iter().map(|result| (result.name.clone(), named(result))).unzip();
+        Self { headline, prose, faults, broken: broken.filter(|_| message.is_none()), also, also_explained, lives }
     }
 }
 

@@ -17,8 +17,8 @@ impl Links {
         }
     }
 
-    /// Says hello for ever where a removed founder was. If it comes back on an empty disk, it hears of the cluster before
-    /// it begins one of its own; and once it calls back, that it was removed.
+    /// Says hello for ever where a removed founder was. If it comes back on an empty disk, it hears of the cluster
+    /// before it begins one of its own; and once it calls back, that it was removed.
     async fn remind<P: Platform>(&self, platform: &P, address: &str) {
         loop {
             platform.sleep(BACKOFF_MAX).await;

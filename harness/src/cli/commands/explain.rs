@@ -84,8 +84,8 @@ fn told(story: &Story, style: Style) -> String {
             text += &line(event.at_ns, &event.who, &event.what);
         }
     }
-    for other in &story.also {
-        text += &format!("\n{}\n", wrapped("", &format!("also violated: {other}"), style.width));
+    for other in &story.also_explained {
+        text += &format!("\n{}\n", wrapped("also violated: ", other, style.width));
     }
     text + "\n"
 }
