@@ -14,7 +14,7 @@ fn main() {
 #[divan::bench(args = ["amq.direct", "amq.fanout", "amq.topic", "amq.headers"], consts = [10, 100_000])]
 fn route<const BINDINGS: i64>(bencher: Bencher<'_, '_>, exchange: &str) {
     let (name, spec, placement) = ("q".to_owned(), QueueSpec::default(), place(&[NodeId(1)], NodeId(1), 1));
-    let mut operations = vec![MetaOperation::Begin, MetaOperation::DeclareQueue { name, spec, placement }];
+    let mut operations = vec![MetaOperation::DeclareQueue { name, spec, placement }];
     operations.extend((0..BINDINGS).map(|tenant| {
         let binding =
             Binding { to: Destination::Queue("q".into()), routing_key: key(tenant), arguments: headers(tenant) };

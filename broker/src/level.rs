@@ -21,5 +21,11 @@ pub(crate) const HELD: u32 = 3;
 /// A queue can have a delivery limit that its declaration does not name: older nodes would refuse to declare it again.
 pub(crate) const DEFAULT_LIMIT: u32 = 4;
 
+/// A queue can keep the BCC header of a message: older nodes would deliver it.
+pub(crate) const BLIND_COPIES: u32 = DEFAULT_LIMIT;
+
+/// Names that the broker makes up have hyphens between their parts: older nodes look for dots.
+pub(crate) const HYPHENS: u32 = DEFAULT_LIMIT;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
 pub(crate) const OWN: u32 = DEFAULT_LIMIT;

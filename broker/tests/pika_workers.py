@@ -5,7 +5,9 @@ Each function whose name begins with `check_` is one expectation, as in pika_que
 """
 
 import json
+import signal
 import subprocess
+import threading
 import time
 
 from pika_leader_kill import NODES
@@ -83,6 +85,26 @@ def check_consumer_timeout(cluster):
     set_policy(cluster, "slow", {"consumer-timeout": 300})
     until("the other channel's end", lambda: is_closed(slow))
     assert "Timeout value used: 300 ms" in cluster.plain_log("n1")
+
+
+def check_committed_ack(cluster):
+    """A transaction with an ack is committed only once a majority has that."""
+    channel = cluster.connect("n1").channel()
+    channel.queue_declare("ledger", durable=True)
+    channel.basic_publish("", "ledger", b"entry")
+    channel.tx_select()
+    channel.basic_ack(until("the message", lambda: channel.basic_get("ledger")[0]).delivery_tag)
+    resumed = threading.Event()
+
+    def signal_others(number):
+        for node in NODES[1:]:
+            cluster.process[node].send_signal(number)
+
+    signal_others(signal.SIGSTOP)
+    time.sleep(0.5)
+    threading.Timer(0.5, lambda: (resumed.set(), signal_others(signal.SIGCONT))).start()
+    channel.tx_commit()
+    assert resumed.is_set()
 
 
 if __name__ == "__main__":

@@ -97,6 +97,19 @@ impl Addressing {
     }
 }
 
+/// Stored properties as their recipients may see them.
+pub(super) fn without_blind_copies(stored: Bytes) -> Bytes {
+    // The name as a table has it: most properties need not be parsed.
+    if stored.windows(4).any(|bytes| bytes == b"\x03BCC")
+        && let Ok(properties) = codec::decode_properties(&stored)
+        && let Some(headers) = properties.headers().as_ref().filter(|headers| headers.contains_key(BLIND_COPIES))
+    {
+        let open = without(headers, BLIND_COPIES);
+        return codec::encode_properties(&properties.with_headers(open));
+    }
+    stored
+}
+
 /// # Errors
 /// 406 for what is no number of milliseconds, or more than ten years.
 pub(super) fn milliseconds(expiration: &str) -> Result<u64, AmqpError> {

@@ -10,6 +10,7 @@ use amq_protocol::{
 use bytes::Bytes;
 
 use super::{
+    addressing::without_blind_copies,
     arguments::integer,
     channel::{Channel, QueueGone},
     codec,
@@ -407,7 +408,10 @@ impl<P: Platform> Channel<P> {
         if Sabotage::DeliveryUnwritten.strikes(self.cluster().platform(), delivery.number.0, 100) {
             return;
         }
-        let properties = properties_of(delivery, self.cluster().platform().sabotaged(Sabotage::RedeliveredBare));
+        let mut properties = properties_of(delivery, self.cluster().platform().sabotaged(Sabotage::RedeliveredBare));
+        if !self.cluster().platform().sabotaged(Sabotage::BccShown) {
+            properties = without_blind_copies(properties);
+        }
         let method = AMQPClass::Basic(method);
         self.parts.outgoing.content(self.parts.number, &method, &properties, &delivery.message.body);
     }

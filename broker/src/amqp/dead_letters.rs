@@ -4,32 +4,33 @@
 //! that it is routed to have it: whoever leads next sends again what was under way, so it may come twice, never not at
 //! all. One that is routed nowhere is gone.
 
+mod progress;
+
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     rc::Rc,
     time::Duration,
 };
 
 use amq_protocol::protocol::BasicProperties;
 
+use self::progress::Progress;
 use super::{
     arguments, codec,
     delay::{asked, due},
     x_death::{Forwarded, forward},
 };
 use crate::{
-    cluster::{ChannelEvent, Cluster, Events},
+    cluster::{ChannelEvent, Cluster, GENERATED},
     platform::{GroupId, Platform, Sabotage},
-    queue::{MessageNumber, Operation, Outcome},
-    routing::{full_name, split},
+    queue::{MessageNumber, Operation, Outcome, Overflow},
+    routing::{Named, full_name, split},
 };
 
-/// Messages that are under way at once from one queue.
-const BATCH: usize = 64;
-
-/// How long to wait for room in a queue that refused a message.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
+/// How long a round waits for answers. Later ones count as well, but other letters go ahead meanwhile.
+const ROUND_PATIENCE: Duration = Duration::from_millis(250);
 
 /// Runs as long as the node does.
 pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
@@ -52,65 +53,102 @@ pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
 /// Forwards what the queue has given up until nothing is left, or another node has to do it.
 async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
     let (channel, mut events) = cluster.open_channel();
-    while let Some((name, to, mut letters)) = cluster.dead_letters(group, BATCH) {
+    let mut forwarder =
+        Forwarder { cluster, group, channel, progress: Progress::default(), passing_on: BTreeSet::new() };
+    while cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.learn(queue.dead_numbers())).is_some() {
+        let round = forwarder.progress.next_round(cluster.platform().now());
+        let mut idle = round.is_empty();
+        if !idle {
+            forwarder.send(round).await;
+        }
+        let mut patience = pin!(cluster.platform().sleep(ROUND_PATIENCE));
+        while idle || forwarder.progress.awaits_answers() {
+            tokio::select! {
+                biased;
+                Some(event) = events.recv() => forwarder.hear(&event),
+                () = cluster.next_death(), if idle => {}
+                () = &mut patience => break,
+            }
+            idle = false;
+        }
+        while let Ok(event) = events.try_recv() {
+            forwarder.hear(&event);
+        }
+        let messages = forwarder.progress.take_done();
+        if !messages.is_empty() {
+            let sequence = cluster.submit(group, Operation::Bury { messages });
+            cluster.applied(group, sequence).await;
+        }
+    }
+    cluster.close_channel(channel);
+}
+
+/// Publishes the dead letters of one queue.
+struct Forwarder<'a, P: Platform> {
+    cluster: &'a Cluster<P>,
+    group: GroupId,
+    channel: u64,
+    progress: Progress,
+    /// Publishes to queues that, when they were sent, made a dead letter of their own of what they refuse.
+    passing_on: BTreeSet<(GroupId, u64)>,
+}
+
+impl<P: Platform> Forwarder<'_, P> {
+    async fn send(&mut self, round: BTreeSet<MessageNumber>) {
+        let (cluster, channel) = (self.cluster, self.channel);
+        let found = cluster.with_dead_letters(self.group, |name, to, queue| {
+            let letters: Vec<_> = round.into_iter().filter_map(|number| queue.dead_letter(number)).collect();
+            (name.to_owned(), to.clone(), letters)
+        });
+        let (name, to, mut letters) = found.expect("nothing was awaited since the round began");
         cluster.read_letters(&mut letters).await;
         // What the exchange is bound to is only known behind it.
         cluster.catch_up().await;
         let seconds = cluster.platform().wall().as_secs();
-        // By queue and operation.
-        let mut open: BTreeMap<(GroupId, u64), MessageNumber> = BTreeMap::new();
-        let mut refused = BTreeSet::new();
+        let (vhost, queue) = split(&name);
         for letter in &letters {
-            let (vhost, queue) = split(&name);
             let forwarded = if to.waited { due(letter, &to) } else { forward(letter, queue, &to, seconds) };
             let Some(forwarded) = forwarded else { continue };
             // They could be read when the message was published.
             let properties = codec::decode_properties(&forwarded.message.properties).unwrap_or_default();
             let (delay, priority) = (asked(&properties), properties.priority().unwrap_or(0));
             for target in targets(cluster, vhost, &forwarded, &properties).await {
-                let message = forwarded.message.clone();
-                let ttl = delay.filter(|_| cluster.is_waiting_queue(target)).or(forwarded.ttl);
-                let sequence = cluster.submit(target, Operation::PublishOn { channel, message, ttl, priority });
-                if sequence > 0 {
-                    open.insert((target, sequence), letter.number);
+                self.progress.route(letter.number, target, || {
+                    let message = forwarded.message.clone();
+                    let ttl = delay.filter(|_| cluster.is_waiting_queue(target)).or(forwarded.ttl);
+                    let sequence = cluster.submit(target, Operation::PublishOn { channel, message, ttl, priority });
+                    self.passing_on.extend(passes_on(cluster, target).then_some((target, sequence)));
+                    (sequence > 0 && !cluster.platform().sabotaged(Sabotage::LettersUnsent)).then_some(sequence)
+                });
+            }
+        }
+    }
+
+    fn hear(&mut self, event: &ChannelEvent) {
+        let platform = self.cluster.platform();
+        match *event {
+            ChannelEvent::Outcome { group, sequence, ref outcome } => {
+                let passed_on = self.passing_on.remove(&(group, sequence)) && passes_on(self.cluster, group);
+                if *outcome != Outcome::Full || passed_on || platform.sabotaged(Sabotage::RefusedLetterDropped) {
+                    self.progress.arrived(group, sequence);
+                } else if self.progress.refused(group, sequence, platform.now()) {
+                    let meta = self.cluster.meta();
+                    let [from, to] =
+                        [self.group, group].map(|it| meta.queue_of(it).map_or(GENERATED, |(name, _)| name));
+                    tracing::warn!("queue {} is full: messages for it wait in queue {}", Named(to), Named(from));
                 }
             }
-        }
-        if !cluster.platform().sabotaged(Sabotage::LettersUnsent) {
-            arrive(&mut events, &mut open, &mut refused).await;
-        }
-        let messages: Vec<_> = letters.iter().map(|letter| letter.number).filter(|it| !refused.contains(it)).collect();
-        if !messages.is_empty() {
-            let sequence = cluster.submit(group, Operation::Bury { messages });
-            cluster.applied(group, sequence).await;
-        }
-        if !refused.is_empty() {
-            cluster.platform().sleep(FULL_PAUSE).await;
+            ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => self.progress.gone(group),
+            _ => {}
         }
     }
-    cluster.close_channel(channel);
 }
 
-/// Waits until every queue has answered, or is gone.
-async fn arrive(
-    events: &mut Events<impl Platform>,
-    open: &mut BTreeMap<(GroupId, u64), MessageNumber>,
-    refused: &mut BTreeSet<MessageNumber>,
-) {
-    while !open.is_empty() {
-        match events.recv().await {
-            Some(ChannelEvent::Outcome { group, sequence, outcome }) => {
-                let message = open.remove(&(group, sequence));
-                refused.extend(message.filter(|_| outcome == Outcome::Full));
-            }
-            Some(ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group }) => {
-                open.retain(|(of, _), _| *of != group);
-            }
-            Some(_) => {}
-            // The cluster ends before its channels only when the whole node does.
-            None => std::future::pending().await,
-        }
-    }
+/// Whether the queue keeps what it refuses, as a dead letter of its own.
+fn passes_on<P: Platform>(cluster: &Cluster<P>, group: GroupId) -> bool {
+    cluster
+        .rules(group)
+        .is_some_and(|rules| rules.overflow == Overflow::RejectToDeadLetters && rules.dead_letters.is_some())
 }
 
 /// The queues that a dead letter goes to, but for those that it would only circle through.

@@ -28,7 +28,9 @@ pub(super) fn due(letter: &DeadLetter, to: &DeadLetters) -> Option<Forwarded> {
     routing_keys.extend(copies(&headers).ok()?);
     let mut shown = without(&headers, BLIND_COPIES);
     if let Some(delay) = asked(&properties) {
-        shown.insert(DELAY.into(), AMQPValue::LongLongInt(-delay.cast_signed()));
+        // pika reads numbers of 64 bits as unsigned.
+        let over = -delay.cast_signed();
+        shown.insert(DELAY.into(), i32::try_from(over).map_or(AMQPValue::LongLongInt(over), AMQPValue::LongInt));
     }
     let ttl = properties.expiration().as_ref().and_then(|text| milliseconds(text.as_str()).ok());
     message.properties = codec::encode_properties(&properties.with_headers(shown));
@@ -66,7 +68,7 @@ mod tests {
         let properties = codec::decode_properties(&due.message.properties).expect("well formed");
         assert_eq!(asked(&properties), None, "it does not wait again");
         let headers = properties.headers().clone().expect("some");
-        assert_eq!(headers.inner().get("x-delay"), Some(&AMQPValue::LongLongInt(-500)));
+        assert_eq!(headers.inner().get("x-delay"), Some(&AMQPValue::LongInt(-500)));
         assert_eq!(headers.inner().len(), 1);
     }
 

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     cluster::Shortage,
+    level,
     platform::{GroupId, Platform, Sabotage},
     queue::{Message, Operation},
     routing::{Exchange, Named, Refusal, Right},
@@ -51,7 +52,13 @@ impl<P: Platform> Channel<P> {
         let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
         self.permit(Right::Write, Kind::Exchange, exchange).await?;
         self.permit_topic(Right::Write, exchange, routing_key).await?;
-        let addressing = Addressing::take(&mut content)?;
+        let mut addressing = Addressing::take(&mut content)?;
+        if self.cluster().platform().sabotaged(Sabotage::BccIgnored) {
+            addressing.copies.clear();
+        }
+        if self.cluster().platform().sabotaged(Sabotage::BccShown) {
+            content.properties = addressing.with_blind_copies(&content.properties);
+        }
         addressing.direct_replies(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
         self.wait_for_room().await;
         let Some(mut groups) = self.route(publish, &addressing, barrier).await? else {
@@ -76,7 +83,7 @@ impl<P: Platform> Channel<P> {
             let (channel, mut message) = (self.parts.id, message.clone());
             let delay = addressing.delay.filter(|_| self.cluster().is_waiting_queue(group));
             let delay = delay.map(|delay| tamper::delayed(self.cluster().platform(), delay));
-            if delay.is_some() {
+            if delay.is_some() || !addressing.copies.is_empty() && self.routes_again(group) {
                 message.properties = addressing.with_blind_copies(&message.properties);
             }
             let operation = match (delay.or(addressing.ttl), addressing.priority) {
@@ -97,6 +104,12 @@ impl<P: Platform> Channel<P> {
             confirms.published(operations);
         }
         Ok(())
+    }
+
+    /// Whether dead letters of the queue go by all keys that they came with.
+    fn routes_again(&self, group: GroupId) -> bool {
+        let to = self.cluster().rules(group).and_then(|rules| rules.dead_letters);
+        to.is_some_and(|to| to.routing_key.is_none()) && self.cluster().all_have(level::BLIND_COPIES)
     }
 
     fn count_publish(&mut self, groups: &[GroupId], mandatory: bool) {

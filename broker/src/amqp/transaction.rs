@@ -1,7 +1,7 @@
 //! `tx.*`: publishes and settles that wait for the client's word.
 //!
 //! As in RabbitMQ, a commit is atomic for each queue's order and not over several queues: who crashes in the middle of
-//! one leaves a part of it. It is answered once every queue has what was published to it.
+//! one leaves a part of it. It is answered once every queue has what was published to it and settled there.
 
 use amq_protocol::protocol::{AMQPClass, basic::Publish, tx};
 
@@ -12,7 +12,10 @@ use super::{
     error::{AmqpError, ReplyCode},
     unacked::Taken,
 };
-use crate::{platform::Platform, queue::Settle};
+use crate::{
+    platform::{Platform, Sabotage},
+    queue::Settle,
+};
 
 /// What a transactional channel has gathered.
 #[derive(Debug, Default)]
@@ -47,6 +50,9 @@ impl<P: Platform> Channel<P> {
                 self.commit().await?;
                 Tx::CommitOk(tx::CommitOk {})
             }
+            Tx::Rollback(_) if self.cluster().platform().sabotaged(Sabotage::RollbackKeeps) => {
+                Tx::RollbackOk(tx::RollbackOk {})
+            }
             Tx::Rollback(_) => {
                 for (taken, _) in self.transaction.replace(Transaction::default()).unwrap_or_default().settles {
                     self.unacked.put_back(taken);
@@ -70,10 +76,19 @@ impl<P: Platform> Channel<P> {
         self.committing = false;
         self.confirms = None;
         self.transaction = Some(Transaction::default());
-        result?;
+        // The channel ends with an error, and must not leave its connection blocked.
+        result.inspect_err(|_| self.go_on())?;
         for (taken, settle) in settles {
             self.settle_taken(taken, settle);
         }
+        // The client takes its acks for final once it has the answer. That may take as long as publishes may.
+        let (cluster, settling) = (self.cluster().clone(), self.settling.clone());
+        self.meanwhile(async move {
+            for (group, sequence) in settling {
+                cluster.applied(group, sequence).await;
+            }
+        })
+        .await;
         Ok(())
     }
 
@@ -81,7 +96,8 @@ impl<P: Platform> Channel<P> {
         for (publish, content, barrier) in publishes {
             self.publish(&publish, content, barrier).await?;
         }
-        while self.confirms.as_ref().is_some_and(Confirms::is_waiting) {
+        let waits = !self.cluster().platform().sabotaged(Sabotage::CommitUnawaited);
+        while waits && self.confirms.as_ref().is_some_and(Confirms::is_waiting) {
             let event = self.next_event().await;
             self.on_event(event);
         }

@@ -7,7 +7,11 @@ use amq_protocol::{
     types::{AMQPValue, FieldArray, FieldTable},
 };
 
-use super::codec;
+use super::{
+    addressing::{BLIND_COPIES, copies},
+    arguments::integer,
+    codec,
+};
 use crate::queue::{DeadLetter, DeadLetters, Message, Reason};
 
 const DEATHS: &str = "x-death";
@@ -31,12 +35,12 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     let DeadLetter { message, reason, .. } = letter;
     let properties = codec::decode_properties(&message.properties).ok()?;
     let mut headers = properties.headers().clone().unwrap_or_default();
-    let copies = match headers.inner().get("CC") {
+    let open_copies = match headers.inner().get("CC") {
         Some(AMQPValue::FieldArray(names)) => names.as_slice().iter().filter_map(text).collect(),
         _ => Vec::new(),
     };
     let mut keys = vec![message.routing_key.clone()];
-    keys.extend(copies);
+    keys.extend(open_copies);
 
     let mut death = FieldTable::default();
     let reason = name_of(*reason);
@@ -66,8 +70,10 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     deaths.iter().for_each(|death| list.push(AMQPValue::FieldTable(death.clone())));
     headers.insert(DEATHS.into(), AMQPValue::FieldArray(list));
     if let Some(key) = &to.routing_key {
-        headers = without(&headers, "CC");
+        headers = without(&without(&headers, "CC"), BLIND_COPIES);
         keys = vec![key.clone()];
+    } else if let Ok(all) = copies(&headers) {
+        keys.splice(1.., all);
     }
     let properties = without_expiration(&properties).with_headers(headers);
     let message = Message {
@@ -133,7 +139,8 @@ fn whence(death: &FieldTable) -> [Option<String>; 2] {
 }
 
 fn count_of(death: &FieldTable) -> i64 {
-    if let Some(AMQPValue::LongLongInt(count)) = death.inner().get("count") { *count } else { 1 }
+    // Clients that publish a message again write the number as narrow as they can.
+    death.inner().get("count").and_then(integer).unwrap_or(1)
 }
 
 fn string(text: &str) -> AMQPValue {

@@ -8,7 +8,8 @@ use std::{future::Future, time::Duration};
 use super::{Cluster, Inner, OPERATION_BYTES};
 use crate::{
     platform::{GroupId, Platform, Sabotage},
-    queue::{DeadLetter, DeadLetters, Operation, QueueState},
+    queue::{DeadLetters, Operation, QueueState, Rules},
+    routing::split,
 };
 
 /// How often to look whether all dead letters of a queue have arrived.
@@ -70,13 +71,28 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// The oldest dead letters of a queue, `most` of them, with the queue's name and where they go; `None` if there are
-    /// none, or another node has to forward them.
-    pub(crate) fn dead_letters(&self, group: GroupId, most: usize) -> Option<(String, DeadLetters, Vec<DeadLetter>)> {
+    /// What a queue does by itself. Of one that lives on another node alone, the metadata tells.
+    pub(crate) fn rules(&self, group: GroupId) -> Option<Rules> {
+        let here = self.inner.transient.borrow().state_here(group).map(|(_, state)| state.rules().clone());
+        let replica = || self.inner.queues.borrow().get(&group).map(|queue| queue.state.rules().clone());
+        here.or_else(replica).or_else(|| {
+            let meta = self.meta();
+            let (name, queue) = meta.queue_of(group)?;
+            let (vhost, name) = split(name);
+            Some(Rules::from(&queue.spec).with(&meta.policies().in_force(vhost, name, &queue.spec.arguments)))
+        })
+    }
+
+    /// Shows a queue's name, where its dead letters go, and its state; `None` if it has no dead letters, or another
+    /// node has to forward them.
+    pub(crate) fn with_dead_letters<R>(
+        &self,
+        group: GroupId,
+        look: impl FnOnce(&str, &DeadLetters, &QueueState) -> R,
+    ) -> Option<R> {
         let found = |name: &str, state: &QueueState| {
-            let letters = state.dead_letters(most);
-            let to = state.rules().dead_letters.clone().filter(|_| !letters.is_empty())?;
-            Some((name.to_owned(), to, letters))
+            let to = state.rules().dead_letters.as_ref().filter(|_| state.has_dead_letters())?;
+            Some(look(name, to, state))
         };
         if let Some((name, state)) = self.inner.transient.borrow().state_here(group) {
             return found(&name, state);

@@ -6,6 +6,7 @@
 
 use super::{Cluster, Inner, OPERATION_BYTES};
 use crate::{
+    level,
     platform::{GroupId, NodeId, Platform},
     routing::{Home, MetaOperation, QueueRecord, QueueSpec},
     session::Session,
@@ -17,14 +18,14 @@ pub(crate) const GENERATED: &str = "amq.gen-";
 pub(crate) const REPLIES: &str = "amq.rabbitmq.reply-to.";
 
 /// The name of the `number`th queue of a session. Incarnations are never used again, so no later queue has it.
-fn name(prefix: &str, Session { node, incarnation }: Session, number: u32) -> String {
-    format!("{prefix}{:x}.{incarnation:x}.{number:x}", node.0)
+fn name(prefix: &str, Session { node, incarnation }: Session, number: u32, between: char) -> String {
+    format!("{prefix}{:x}{between}{incarnation:x}{between}{number:x}", node.0)
 }
 
 /// The session and the group of a queue that is called so.
 fn parse(name: &str) -> Option<(Session, GroupId)> {
     let place = name.strip_prefix(GENERATED).or_else(|| name.strip_prefix(REPLIES))?;
-    let mut numbers = place.split('.').map(|digits| u64::from_str_radix(digits, 16));
+    let mut numbers = place.split(['-', '.']).map(|digits| u64::from_str_radix(digits, 16));
     let (Some(Ok(node)), Some(Ok(incarnation)), Some(Ok(number)), None) =
         (numbers.next(), numbers.next(), numbers.next(), numbers.next())
     else {
@@ -48,7 +49,9 @@ impl<P: Platform> Cluster<P> {
 
     /// A name that no queue has had, or will have unless it is made with [`Self::declare_private`].
     pub(crate) fn private_name(&self, prefix: &str) -> String {
-        name(prefix, self.session(), self.next_number())
+        // To topic patterns and permissions, a dot begins another word.
+        let between = if self.all_have(level::HYPHENS) { '-' } else { '.' };
+        name(prefix, self.session(), self.next_number(), between)
     }
 
     /// Makes an exclusive queue with a name from [`Self::private_name`].
@@ -119,8 +122,8 @@ mod tests {
     #[test]
     fn a_name_says_where_its_queue_lives_and_others_say_nothing() {
         let session = Session { node: NodeId(3), incarnation: 1 << 40 };
-        for prefix in [GENERATED, REPLIES] {
-            assert_eq!(parse(&name(prefix, session, 77)), Some((session, GroupId::transient(session, 77))));
+        for (prefix, between) in [(GENERATED, '-'), (GENERATED, '.'), (REPLIES, '-')] {
+            assert_eq!(parse(&name(prefix, session, 77, between)), Some((session, GroupId::transient(session, 77))));
         }
         for other in [
             "amq.gen-1.2",

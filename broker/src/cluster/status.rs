@@ -71,6 +71,9 @@ pub struct QueueStatus {
     /// How many bytes of messages are in memory, likewise.
     #[serde(skip)]
     pub bytes_in_memory: u64,
+    /// Given up, and not yet in all queues that they go to, likewise.
+    #[serde(skip)]
+    pub dead_letters: u64,
 }
 
 impl QueueStatus {
@@ -83,6 +86,7 @@ impl QueueStatus {
             traffic,
             bodies: state.bytes_of_bodies(),
             bytes_in_memory: state.bytes_in_memory(),
+            dead_letters: state.dead_numbers().len() as u64,
         }
     }
 }

@@ -319,6 +319,8 @@ impl Daily {
                 let text = crate::read_text("definitions", &file)?;
                 let definitions: Json =
                     serde_json::from_str(&text).map_err(|error| format!("{}: not JSON: {error}", file.display()))?;
+                // As a whole first, or the pieces before a wrong one would stay.
+                warren::node::Definitions::read(text.as_bytes()).map_err(|why| format!("{}: {why}", file.display()))?;
                 for piece in pieces(&definitions) {
                     api.call("POST", "/api/definitions", Some(&piece)).await?;
                 }

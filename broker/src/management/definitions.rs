@@ -195,7 +195,7 @@ impl Definitions {
                 let name = text(item, "name")?;
                 let policy = policy(if operator { &item["value"] } else { item }, operator);
                 let key = PolicyKey { operator, vhost: self.vhost_of(item), name: name.clone() };
-                let policy = Some(policy.map_err(|problem| problem.about(&name))?);
+                let policy = Some(policy.map_err(|problem| problem.about(&format!("policy {name}")))?);
                 parts.push((name, Part::Change(MetaOperation::SetPolicy { key, policy })));
             }
         }

@@ -62,8 +62,11 @@ pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, Answer> {
     let pattern = body["pattern"].as_str().ok_or_else(|| Answer::bad_request("pattern is missing"))?.to_owned();
     let applies_to = match body["apply-to"].as_str() {
         None | Some("") => AppliesTo::default(),
-        // Later versions of RabbitMQ tell kinds of queues apart; here there is one for what is durable.
-        Some("classic_queues" | "quorum_queues") => AppliesTo::Queues,
+        // Later versions of RabbitMQ have them. Taken for all queues, their limits would drop messages of the others.
+        Some(name @ ("classic_queues" | "quorum_queues")) => {
+            let text = format!("apply-to '{name}' is not supported: say 'queues', with a pattern that fits only those");
+            return Err(Answer::bad_request(text));
+        }
         Some(name) => {
             let known = APPLIES_TO.iter().find(|(_, known)| *known == name).map(|(kind, _)| *kind);
             known.ok_or_else(|| {

@@ -67,7 +67,7 @@ impl Rates {
             "messages_ready": status.ready, "messages_ready_details": rate(|it| it.ready),
             "messages_unacknowledged": status.unacked, "messages_unacknowledged_details": rate(|it| it.unacked),
             "message_bytes": ready + unacked, "message_bytes_ready": ready, "message_bytes_unacknowledged": unacked,
-            "memory": status.bytes_in_memory, "consumers": status.consumers,
+            "memory": status.bytes_in_memory, "consumers": status.consumers, "messages_dlx": status.dead_letters,
             "message_stats": stats(status.traffic, before.traffic, last.traffic, samples.seconds),
         })
     }

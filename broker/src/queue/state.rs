@@ -204,12 +204,17 @@ impl QueueState {
 
     /// The messages that the queue gave up and that have not arrived elsewhere, in order; no more than `most`.
     pub fn dead_letters(&self, most: usize) -> Vec<DeadLetter> {
-        let dead = self.messages.dead().iter().take(most);
-        let letter = |(&number, (item, reason)): (&MessageNumber, &(Item, Reason))| {
-            let (message, paged) = item.message();
-            DeadLetter { number, message, reason: *reason, paged }
-        };
-        dead.map(letter).collect()
+        self.dead_numbers().take(most).filter_map(|number| self.dead_letter(number)).collect()
+    }
+
+    pub(crate) fn dead_numbers(&self) -> impl DoubleEndedIterator<Item = MessageNumber> + ExactSizeIterator {
+        self.messages.dead().keys().copied()
+    }
+
+    pub(crate) fn dead_letter(&self, number: MessageNumber) -> Option<DeadLetter> {
+        let (item, reason) = self.messages.dead().get(&number)?;
+        let (message, paged) = item.message();
+        Some(DeadLetter { number, message, reason: *reason, paged })
     }
 
     pub(crate) fn has_dead_letters(&self) -> bool {

@@ -105,12 +105,13 @@ impl Refusal {
         if received == current {
             return Ok(());
         }
+        let same_kind = received.map(Value::kind) == current.map(Value::kind);
         let words = |value: Option<&Value>| match value {
             None => "none".to_owned(),
             Some(value) => {
                 // An exchange has its virtual host before its name.
                 let told = value.as_text().map_or_else(|| value.to_string(), |text| split(text).1.to_owned());
-                format!("the value '{told}' of type '{}'", value.kind())
+                if same_kind { format!("'{told}'") } else { format!("the value '{told}' of type '{}'", value.kind()) }
             }
         };
         Err(Self::precondition_failed(format!(

@@ -95,7 +95,7 @@ impl Story {
                 None => format!("{seed} passed: there is nothing to explain; name a message with --message"),
             },
         };
-let (also, also_explained) = others.into_iter().map(|result| (result.name.clone(), named(result))).unzip();
+        let (also, also_explained) = others.into_iter().map(|result| (result.name.clone(), named(result))).unzip();
         Self { headline, prose, faults, broken: broken.filter(|_| message.is_none()), also, also_explained, lives }
     }
 }

@@ -205,6 +205,7 @@ fn setup(load: &Load, queue: String) -> LinkSetup {
         tells_attached: false,
         confirms: true,
         shares_prefetch: false,
+        transactions: false,
         prefetch: load.prefetch,
     }
 }

@@ -115,15 +115,16 @@ pub fn add_clients<V: Venue>(
     for group in &scenario.publishers {
         for member in 0..group.count {
             let conduct = Rc::<Conduct>::default();
-            let mut role = cast.role(group.queue, group.node, member, group.confirms, 0);
+            let mut role = cast.role(group.queue, group.node, member, group.confirms || group.transactions, 0);
+            role.setup.transactions = group.transactions;
             role.setup.declare = group.declare;
             role.relies = !group.declare || group.exchange.is_some() || cast.sends_letters(group.queue);
             role.until = group.until;
-            if group.channels > 1 {
+            if group.channels > 1 || group.transactions {
                 role.kind = ClientKind::Native;
             }
             let exchange = group.exchange.map_or_else(String::new, |index| scenario.exchanges[index].name.clone());
-            let plan = PublisherPlan {
+            let mut plan = PublisherPlan {
                 route: Route {
                     exchange,
                     key: scenario.routing_key(&group.routing, group.queue),
@@ -141,12 +142,18 @@ pub fn add_clients<V: Venue>(
                 properties: group.properties,
                 priority: group.priority,
                 channels: group.channels,
-                in_flight: group.in_flight as usize,
+                in_flight: if group.transactions { 1 } else { group.in_flight as usize },
                 retry: group.retry,
                 timeout: scenario.run.publish_timeout,
                 sequence_last: Rc::default(),
                 conduct: Rc::clone(&conduct),
             };
+            if group.bcc {
+                // A binding might take another key as well.
+                let has_bindings =
+                    group.exchange.is_some() || scenario.queues[group.queue].rules.letter_exchange.is_some();
+                plan.copy_blindly(!has_bindings);
+            }
             let machine = cast.add(&group.name, move |platform, floor| publisher::run(platform, plan.clone(), floor));
             conducts.insert(machine, conduct);
         }
@@ -261,6 +268,7 @@ impl<V: Venue> Cast<'_, V> {
                 confirms,
                 prefetch,
                 shares_prefetch: false,
+                transactions: false,
             },
             kind: self.scenario.run.client,
             relies: false,

@@ -273,6 +273,8 @@ impl Checker<'_> {
             mandatory: table.mandatory.or(true),
             declare: table.declare.or(true),
             confirms: table.confirms.or(true),
+            transactions: table.transactions.or(false),
+            bcc: table.bcc.or(false),
             rate: self.rate(&table.rate),
             messages: table.messages.0.as_ref().map(|at| at.value),
             body: self.body(table),

@@ -284,6 +284,10 @@ pub(super) struct PublishersTable {
     pub(super) declare: Field<bool>,
     /// Publisher confirms. Default true.
     pub(super) confirms: Field<bool>,
+    /// In place of confirms, each message is a transaction, behind one that is rolled back. Default false.
+    pub(super) transactions: Field<bool>,
+    /// Whether the routing key is in a `BCC` header, which no consumer may see. Default false.
+    pub(super) bcc: Field<bool>,
     /// How many channels each client's connection has; they share the work. Default 1.
     #[schemars(range(min = 1, max = 100))]
     pub(super) channels: Field<u32>,

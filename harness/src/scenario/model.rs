@@ -257,6 +257,10 @@ pub struct Publishers {
     pub declare: bool,
     /// Whether publisher confirms are on.
     pub confirms: bool,
+    /// Whether each message is a transaction instead.
+    pub transactions: bool,
+    /// Whether the routing key is in a BCC header.
+    pub bcc: bool,
     /// How many channels each client's connection has.
     pub channels: u32,
     /// Messages per virtual second, each.

@@ -241,6 +241,12 @@ impl Scenario {
             if group.priority != 0 {
                 line(out, "priority", group.priority);
             }
+            if group.transactions {
+                line(out, "transactions", true);
+            }
+            if group.bcc {
+                line(out, "bcc", true);
+            }
             if !group.mandatory {
                 line(out, "mandatory", false);
             }

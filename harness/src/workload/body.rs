@@ -35,8 +35,11 @@ pub fn encode_with_properties(message: MessageId, size: usize) -> (BasicProperti
     (properties(message), encode_as(WITH_PROPERTIES, message, size))
 }
 
-/// Whether a message's properties are those that its body says it was sent with.
+/// Whether a message's properties are those that its body says it was sent with, and show no blind copies.
 pub fn has_its_properties(body: &[u8], received: &BasicProperties) -> bool {
+    if received.headers().as_ref().is_some_and(|headers| headers.contains_key("BCC")) {
+        return false;
+    }
     if !body.starts_with(WITH_PROPERTIES.as_bytes()) {
         return true;
     }

@@ -28,6 +28,8 @@ pub struct LinkSetup {
     pub tells_attached: bool,
     /// `confirm.select`.
     pub confirms: bool,
+    /// In its place `tx.select`: the commit of a publish is its confirm. For the native client only.
+    pub transactions: bool,
     /// `basic.qos`; 0 is unlimited.
     pub prefetch: u16,
     /// Whether that is one limit for all consumers of the channel (`global`).

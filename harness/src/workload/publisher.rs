@@ -8,7 +8,10 @@ use std::{
     time::Duration,
 };
 
-use amq_protocol::{protocol::BasicProperties, types::FieldTable};
+use amq_protocol::{
+    protocol::BasicProperties,
+    types::{AMQPValue, FieldTable},
+};
 use rand_pcg::Pcg64;
 use warren::platform::{NodeId, Platform};
 
@@ -61,6 +64,17 @@ pub struct PublisherPlan {
     /// The last sequence published. It outlasts the process: a client that comes back does not count from 1 again.
     pub sequence_last: Rc<Cell<u64>>,
     pub conduct: Rc<Conduct>,
+}
+
+impl PublisherPlan {
+    /// Puts the routing key into a BCC header; `only` there, if the message's own is to name no queue.
+    pub(crate) fn copy_blindly(&mut self, only: bool) {
+        let keys = vec![AMQPValue::LongString(self.route.key.as_str().into())];
+        self.headers.insert("BCC".into(), AMQPValue::FieldArray(keys.into()));
+        if only {
+            self.route.key.clear();
+        }
+    }
 }
 
 /// Publishes until the load phase ends, then waits for the last outcomes.

@@ -136,6 +136,7 @@ fn publish(address: &str, folder: &Path) {
             tells_attached: false,
             confirms: true,
             shares_prefetch: false,
+            transactions: false,
             prefetch: 0,
         };
         let mut link = NativeLink::open(&platform, address, &setup).await.expect("it connects");

@@ -53,6 +53,9 @@ const IN_VAIN: [&str; 2] = ["no outcome within", "no answer"];
 /// What Warren says of a queue to whoever leaves before it is known that his last acks count.
 const WITHOUT_LEADER: &str = "no leader within reach";
 
+/// How a broker refuses a publish in a transaction, where there is no `basic.nack`.
+const COMMIT_REFUSED: &str = "partial tx completion";
+
 /// Whether the client closed the channel in peace, by the reason that it gave.
 pub(crate) fn is_goodbye(reason: &str) -> bool {
     GOODBYES.contains(&reason)
@@ -80,7 +83,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         };
         let Some(channel) = ledger.channels.get(id) else { continue };
         checked += 1;
-        if OWN_WILL.contains(&reason.as_str()) {
+        if OWN_WILL.contains(&reason.as_str()) || reason.ends_with(COMMIT_REFUSED) {
             continue;
         }
         if ledger.topology.explains(reason, channel.client, at) {

@@ -39,6 +39,7 @@ pub async fn drain(address: &str, queues: &[String], folder: &Path) -> Result<()
             confirms: false,
             prefetch: 0,
             shares_prefetch: false,
+            transactions: false,
         };
         let patience = platform.now() + PATIENCE;
         let mut link = loop {

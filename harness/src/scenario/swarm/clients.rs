@@ -17,6 +17,7 @@ const STREAM: u128 = 0x636c_6965_6e74_7321;
 const RULES_STREAM: u128 = 0x7175_6575_6572_756c;
 const ROUTES_STREAM: u128 = 0x726f_7574_6573_2121;
 const WORKERS_STREAM: u128 = 0x776f_726b_6572_7321;
+const SENDERS_STREAM: u128 = 0x7365_6e64_6572_7321;
 /// The names that drawn tables have.
 const EXCHANGE: &str = "drawn-exchange";
 /// One that clients find in front of that.
@@ -86,6 +87,11 @@ pub(super) fn draw(scenario: &Scenario, seed: u64) -> Clients {
     draw.bind_again(scenario, &free);
     draw.rng = Pcg64::new(u128::from(seed), WORKERS_STREAM);
     draw.workers(scenario, &free);
+    draw.rng = Pcg64::new(u128::from(seed), SENDERS_STREAM);
+    for index in 0..scenario.publishers.len() {
+        draw.maybe(8, ("publishers", index, "transactions"), |_| true.into());
+        draw.maybe(8, ("publishers", index, "bcc"), |_| true.into());
+    }
     // A drawn scenario that is drawn from once more has them already.
     if scenario.admins.iter().any(|group| group.name == ADMINS) {
         draw.clients.tables.retain(|(kind, _)| *kind != "admins");

@@ -11,7 +11,7 @@ use crate::scenario::{CONSUMER_TIMEOUT, DiskSpeed, Habits, Net, Placement, Routi
 /// Defaults instead of weather and habits: all at once, then one by one.
 pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
     type Change = fn(&mut Scenario);
-    let changes: [Change; 30] = [
+    let changes: [Change; 32] = [
         |scenario| scenario.run.publish_timeout = millis(10_000),
         |scenario| scenario.run.drain = millis(20_000),
         |scenario| scenario.run.net = Net { latency: spread_of(1, 5), loss: 0.0, duplicate: 0.0 },
@@ -31,6 +31,8 @@ pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
         |scenario| scenario.consumers.iter_mut().for_each(|group| group.work = Spread::exactly(group.work.min)),
         |scenario| scenario.publishers.iter_mut().for_each(|group| group.mandatory = true),
         |scenario| scenario.publishers.iter_mut().for_each(|group| group.properties = false),
+        |scenario| scenario.publishers.iter_mut().for_each(|group| group.transactions = false),
+        |scenario| scenario.publishers.iter_mut().for_each(|group| group.bcc = false),
         |scenario| {
             scenario.publishers.iter_mut().for_each(|group| group.channels = 1);
             scenario.consumers.iter_mut().for_each(|group| group.channels = 1);

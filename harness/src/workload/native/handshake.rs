@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use amq_protocol::{
     frame::{AMQPFrame, ProtocolVersion},
-    protocol::{AMQPClass, basic, channel, confirm, connection, queue},
+    protocol::{AMQPClass, basic, channel, confirm, connection, queue, tx},
     types::{AMQPValue, FieldTable, LongString},
     uri::AMQPUri,
 };
@@ -156,6 +156,7 @@ async fn prepare_channel<S: AsyncRead + AsyncWrite + Unpin>(
                 method,
                 AMQPClass::Queue(queue::AMQPMethod::DeclareOk(_))
                     | AMQPClass::Confirm(confirm::AMQPMethod::SelectOk(_))
+                    | AMQPClass::Tx(tx::AMQPMethod::SelectOk(_))
                     | AMQPClass::Basic(basic::AMQPMethod::QosOk(_))
             );
             answers.then_some(())
@@ -168,11 +169,14 @@ async fn prepare_channel<S: AsyncRead + AsyncWrite + Unpin>(
 /// What a new channel is asked for, in order; each has one answer, and `basic.qos-ok` is the last of them.
 pub(super) fn preparations(setup: &LinkSetup) -> impl Iterator<Item = AMQPClass> {
     let declare = declaration(setup);
-    let select = confirm::AMQPMethod::Select(confirm::Select { nowait: false });
+    let select = match setup.transactions {
+        true => AMQPClass::Tx(tx::AMQPMethod::Select(tx::Select {})),
+        false => AMQPClass::Confirm(confirm::AMQPMethod::Select(confirm::Select { nowait: false })),
+    };
     let qos = basic::Qos { prefetch_count: setup.prefetch, global: setup.shares_prefetch };
     [
         setup.declare.then_some(AMQPClass::Queue(queue::AMQPMethod::Declare(declare))),
-        setup.confirms.then_some(AMQPClass::Confirm(select)),
+        setup.confirms.then_some(select),
         Some(AMQPClass::Basic(basic::AMQPMethod::Qos(qos))),
     ]
     .into_iter()

@@ -19,7 +19,7 @@ use std::{cell::Cell, collections::BTreeSet, mem, rc::Rc, time::Duration};
 
 use amq_protocol::{
     frame::AMQPFrame,
-    protocol::{AMQPClass, BasicProperties, basic, connection as amqp_connection},
+    protocol::{AMQPClass, BasicProperties, basic, connection as amqp_connection, tx},
     types::{AMQPValue, FieldTable},
 };
 use tokio::sync::mpsc;
@@ -53,6 +53,7 @@ pub struct NativeLink {
     channel: ChannelState,
     connection: Rc<Connection>,
     product: String,
+    transactions: bool,
 }
 
 /// What a channel has to send.
@@ -119,6 +120,7 @@ impl NativeLink {
             channel,
             connection: Rc::clone(connection),
             product: String::new(),
+            transactions: setup.transactions,
         }
     }
 
@@ -134,6 +136,19 @@ impl NativeLink {
 
     pub fn publish(&mut self, route: &Route, properties: BasicProperties, body: &[u8]) -> u64 {
         self.tag_last.set(self.tag_last.get() + 1);
+        if self.transactions {
+            // No history has it: if it arrives, it is a phantom.
+            self.send_message(route, properties.clone(), b"rolled back");
+            self.outgoing.send_method(AMQPClass::Tx(tx::AMQPMethod::Rollback(tx::Rollback {})));
+        }
+        self.send_message(route, properties, body);
+        if self.transactions {
+            self.outgoing.send_method(AMQPClass::Tx(tx::AMQPMethod::Commit(tx::Commit {})));
+        }
+        self.tag_last.get()
+    }
+
+    fn send_message(&self, route: &Route, properties: BasicProperties, body: &[u8]) {
         let publish = basic::Publish {
             exchange: route.exchange.as_str().into(),
             routing_key: route.key.as_str().into(),
@@ -150,7 +165,6 @@ impl NativeLink {
         );
         drop(bytes);
         self.outgoing.wire.ready.notify_one();
-        self.tag_last.get()
     }
 
     pub fn consume(&mut self, number: usize, queue: &str, no_ack: bool) {
@@ -267,6 +281,10 @@ impl Reading {
             AMQPFrame::Method(_, AMQPClass::Basic(method)) => self.handle_basic(method),
             AMQPFrame::Method(_, AMQPClass::Queue(_) | AMQPClass::Exchange(_)) => {
                 self.request_answered();
+                Ok(())
+            }
+            AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) => {
+                self.settle_publishes(self.heard_of + 1, false, PublishOutcome::Confirmed);
                 Ok(())
             }
             AMQPFrame::Header(_, header) => {

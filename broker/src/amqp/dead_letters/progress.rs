@@ -1,0 +1,174 @@
+//! Which dead letter of a queue has yet to reach which target.
+//!
+//! Each target has a lane of its own. One that is full or does not answer holds up no other, and those that have a
+//! letter do not get it again. Only numbers are kept here: the letters stay in their queue.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter, mem,
+    time::Duration,
+};
+
+use crate::{platform::GroupId, queue::MessageNumber};
+
+/// So many new letters make a round, and so many of each lane.
+const BATCH: usize = 64;
+
+/// How long to wait for room in a queue that refused a message.
+const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Progress {
+    letters: BTreeMap<MessageNumber, Letter>,
+    /// Those that were in no round yet.
+    new: BTreeSet<MessageNumber>,
+    /// Those that may have arrived everywhere.
+    touched: BTreeSet<MessageNumber>,
+    lanes: BTreeMap<GroupId, Lane>,
+}
+
+#[derive(Default)]
+struct Letter {
+    /// The queues that have it, or in whose lanes it is.
+    targets: BTreeSet<GroupId>,
+    /// In how many lanes it is.
+    open: usize,
+}
+
+#[derive(Default)]
+struct Lane {
+    /// By the operations that have no answer yet.
+    sent: BTreeMap<u64, MessageNumber>,
+    waiting: BTreeSet<MessageNumber>,
+    /// Nothing is sent before this time; zero if the target has refused nothing.
+    paused_until: Duration,
+    /// Nothing is sent in this round.
+    held: bool,
+}
+
+impl Progress {
+    /// Takes note of what is new among all dead letters of the queue, which is mostly at their end.
+    pub(super) fn learn(&mut self, all: impl DoubleEndedIterator<Item = MessageNumber> + ExactSizeIterator) {
+        let unknown = all.len().saturating_sub(self.letters.len());
+        let new: Vec<_> = all.rev().filter(|number| !self.letters.contains_key(number)).take(unknown).collect();
+        self.letters.extend(new.iter().map(|number| (*number, Letter::default())));
+        self.new.extend(new);
+    }
+
+    /// Begins a round: the letters to route, for the first time or again, since bindings may have changed.
+    pub(super) fn next_round(&mut self, now: Duration) -> BTreeSet<MessageNumber> {
+        self.lanes.retain(|_, lane| !lane.sent.is_empty() || !lane.waiting.is_empty());
+        let mut round: BTreeSet<_> = iter::from_fn(|| self.new.pop_first()).take(BATCH).collect();
+        for (target, lane) in &mut self.lanes {
+            lane.held = !lane.sent.is_empty() || now < lane.paused_until;
+            for number in iter::from_fn(|| lane.waiting.pop_first()).take(if lane.held { 0 } else { BATCH }) {
+                let letter = self.letters.get_mut(&number).expect("what is in a lane is known");
+                letter.targets.remove(target);
+                letter.open -= 1;
+                round.insert(number);
+            }
+        }
+        self.touched.extend(&round);
+        round
+    }
+
+    /// A letter of this round is routed to `target`. If it is to go there now, `send` does that and gives the
+    /// operation's number, unless no answer is to be expected.
+    pub(super) fn route(&mut self, number: MessageNumber, target: GroupId, send: impl FnOnce() -> Option<u64>) {
+        let letter = self.letters.get_mut(&number).expect("what is in a round is known");
+        if !letter.targets.insert(target) {
+            return;
+        }
+        let lane = self.lanes.entry(target).or_default();
+        if lane.held || lane.waiting.first().is_some_and(|first| *first < number) {
+            lane.waiting.insert(number);
+        } else {
+            let Some(sequence) = send() else { return };
+            lane.sent.insert(sequence, number);
+        }
+        letter.open += 1;
+    }
+
+    /// Whether something that was sent in this round has no answer yet.
+    pub(super) fn awaits_answers(&self) -> bool {
+        self.lanes.values().any(|lane| !lane.held && !lane.sent.is_empty())
+    }
+
+    pub(super) fn arrived(&mut self, target: GroupId, sequence: u64) {
+        if let Some(number) = self.lanes.get_mut(&target).and_then(|lane| lane.sent.remove(&sequence)) {
+            self.letters.get_mut(&number).expect("what is in a lane is known").open -= 1;
+            self.touched.insert(number);
+        }
+    }
+
+    /// Whether it is the first refusal since the target's lane was empty.
+    pub(super) fn refused(&mut self, target: GroupId, sequence: u64, now: Duration) -> bool {
+        let Some(lane) = self.lanes.get_mut(&target) else { return false };
+        lane.waiting.extend(lane.sent.remove(&sequence));
+        mem::replace(&mut lane.paused_until, now + FULL_PAUSE).is_zero()
+    }
+
+    /// What was sent to the target is gone with it.
+    pub(super) fn gone(&mut self, target: GroupId) {
+        let sent: Vec<u64> = self.lanes.get(&target).iter().flat_map(|lane| lane.sent.keys().copied()).collect();
+        sent.into_iter().for_each(|sequence| self.arrived(target, sequence));
+    }
+
+    /// Ends a round: forgets the letters that have arrived everywhere, for their queue to do the same.
+    pub(super) fn take_done(&mut self) -> Vec<MessageNumber> {
+        let done: Vec<_> = mem::take(&mut self.touched).into_iter().filter(|it| self.letters[it].open == 0).collect();
+        done.iter().for_each(|number| drop(self.letters.remove(number)));
+        done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::{collection::vec, prelude::*};
+
+    use super::*;
+
+    const HEALTHY: GroupId = GroupId(2);
+    const TROUBLED: GroupId = GroupId(3);
+
+    proptest! {
+        /// In each round more letters come, and one target takes them, refuses them or says nothing.
+        #[test]
+        fn each_target_gets_each_letter_once_and_in_order_and_none_waits_for_another(
+            rounds in vec((0..BATCH as u64, any::<Option<bool>>()), 0..30),
+        ) {
+            let (mut progress, mut dead, mut sent) = (Progress::default(), BTreeSet::new(), Vec::new());
+            let mut got = BTreeMap::from([(HEALTHY, Vec::new()), (TROUBLED, Vec::new())]);
+            let (mut last, mut sequence) = (0, 0);
+            for (round, (more, takes)) in (0..).zip(rounds.into_iter().chain([(0, Some(true)); 40])) {
+                let now = FULL_PAUSE / 2 * round;
+                dead.extend((last..last + more).map(MessageNumber));
+                last += more;
+                progress.learn(dead.iter().copied());
+                for number in progress.next_round(now) {
+                    for target in [HEALTHY, TROUBLED] {
+                        sequence += 1;
+                        progress.route(number, target, || {
+                            sent.push((target, sequence, number));
+                            Some(sequence)
+                        });
+                    }
+                }
+                for (target, sequence, number) in sent.extract_if(.., |it| it.0 == HEALTHY || takes.is_some()) {
+                    if target == HEALTHY || takes == Some(true) {
+                        got.entry(target).or_default().push(number.0);
+                        progress.arrived(target, sequence);
+                    } else {
+                        progress.refused(target, sequence, now);
+                    }
+                }
+                prop_assert!(got[&HEALTHY].iter().copied().eq(0..last));
+                for number in progress.take_done() {
+                    prop_assert!(dead.remove(&number) && got[&TROUBLED].contains(&number.0));
+                }
+            }
+            prop_assert_eq!(&got[&HEALTHY], &got[&TROUBLED]);
+            prop_assert!(dead.is_empty() && progress.letters.is_empty() && progress.lanes.is_empty());
+        }
+    }
+}
