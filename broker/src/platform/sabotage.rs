@@ -199,7 +199,7 @@ planted! {
     ChangeUnconfirmed, "change-unconfirmed", "that a change of members is committed reaches most disks with the next entry only", ["liveness"];
     // Full queues, transactions and further routing keys.
     RefusedLetterDropped, "refused-letter-dropped", "a dead letter that a full queue refuses counts as arrived", ["dead-letter", "no-confirmed-loss"];
-    CommitUnawaited, "commit-unawaited", "a transaction is reported as committed before its queues have the messages", ["no-confirmed-loss"];
+    CommitUnawaited, "commit-unawaited", "a transaction is reported as committed before its queues have the messages", ["queue-linearizable", "no-confirmed-loss"];
     RollbackKeeps, "rollback-keeps", "what was published before a rollback goes with the next commit", ["no-phantom"];
     BccIgnored, "bcc-ignored", "a message is routed without the keys of its BCC header", ["confirm-protocol", "no-confirmed-loss"];
     BccShown, "bcc-shown", "consumers see the BCC header", ["no-phantom"];

@@ -24,8 +24,11 @@ const OVERTAKEN_NS: u64 = 1_000_000_000;
 
 pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
     let checked = ledger.attempts.len() as u64;
-    let witness =
-        outcomes(ledger).or_else(|| returned(ledger)).or_else(|| unroutable(ledger)).or_else(|| passed_over(ledger));
+    let witness = outcomes(ledger)
+        .or_else(|| returned(ledger))
+        .or_else(|| unroutable(ledger))
+        .or_else(|| misrouted(ledger))
+        .or_else(|| passed_over(ledger));
     Judgement::unless(checked, UNIT, witness)
 }
 
@@ -117,6 +120,33 @@ fn unroutable(ledger: &Ledger<'_>) -> Option<Witness> {
         }
     }
     None
+}
+
+/// Nothing is returned whose queue was declared, and bound if need be, all the time: also where nothing ever arrived.
+fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
+    if !ledger.topology.has_changes() {
+        return None;
+    }
+    // A queue may go with lost disks; on a broker that is only seen from outside, with its node as well.
+    let end = ledger.history.events.iter().position(|event| match event.kind {
+        EventKind::SyncedDataLost { .. } => true,
+        EventKind::FaultBegan { .. } | EventKind::NodeDown { .. } => ledger.groups.is_empty(),
+        _ => false,
+    });
+    ledger.attempts.iter().filter(|attempt| !attempt.letter).find_map(|attempt| {
+        let Some((PublishOutcome::Returned, at)) = attempt.outcome else { return None };
+        // RabbitMQ's delayed exchange returns what it keeps for later.
+        let is_owed = attempt.delay.is_none() && end.is_none_or(|end| at < end);
+        (is_owed && ledger.topology.has_way(attempt, attempt.published, at)).then(|| Witness {
+            sentence: format!(
+                "{} was returned as unroutable at {}, although its way to {} was declared and nobody had removed it",
+                ledger.message(attempt.id),
+                ledger.clock(at),
+                ledger.queue(attempt.queue)
+            ),
+            events: vec![attempt.published, at],
+        })
+    })
 }
 
 /// Nothing is both returned and delivered.

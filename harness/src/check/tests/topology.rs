@@ -163,6 +163,10 @@ fn what_comes_back_had_no_queue_unless_one_was_there_all_the_time() {
     let returned = |story: Story| story.publish(m(2)).outcome(m(2), PublishOutcome::Returned).drained();
     returned(story().changed(0, DECLARE).put(m(1)).changed(1, DELETE)).accepted(Invariant::ConfirmProtocol);
     returned(story().changed(0, DECLARE).put(m(1))).rejected(Invariant::ConfirmProtocol, "was returned as unroutable");
+    let declared = || story().changed(0, DECLARE);
+    returned(declared()).rejected(Invariant::ConfirmProtocol, "nobody had removed it");
+    returned(declared().changed(1, DELETE)).accepted(Invariant::ConfirmProtocol);
+    returned(declared().event(EventKind::SyncedDataLost { node: N1 })).accepted(Invariant::ConfirmProtocol);
 }
 
 #[test]
