@@ -43,6 +43,18 @@ def check_full_target(cluster):
     assert any("queue 'full' in vhost '/' is full" in cluster.plain_log(node) for node in NODES)
 
 
+def check_no_route(cluster):
+    """With the strategy at-least-once, dead letters wait until they have a route."""
+    channel = cluster.connect("n1").channel()
+    arguments = {"x-message-ttl": 0, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "late"}
+    channel.queue_declare("careful", durable=True, arguments=arguments | {"x-dead-letter-strategy": "at-least-once"})
+    for _ in range(200):
+        channel.basic_publish("", "careful", b"")
+    until("the warning", lambda: any("have no route" in cluster.plain_log(node) for node in NODES))
+    channel.queue_declare("late", durable=True)
+    until("all of them", lambda: ready(channel, "late") == 200)
+
+
 def check_count(cluster):
     """The count in x-death goes on from what a client publishes again, in whichever width."""
     channel = cluster.connect("n2").channel()

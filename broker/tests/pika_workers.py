@@ -37,14 +37,15 @@ def deliveries(channel, queue):
 
 
 def check_default_limit(cluster):
-    """A quorum queue gives a message up after 20 returns, unless its declaration or a policy says otherwise."""
+    """A quorum queue dead-letters a message after 20 returns, unless its declaration or a policy says otherwise."""
     channel = cluster.connect("n1").channel()
     channel.queue_declare("buried", durable=True)
     usual = QUORUM | {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "buried"}
     for name, arguments, expected in (
         ("usual", usual, 21),
-        ("classic", {}, ENDLESS),
-        ("patient", QUORUM | {"x-delivery-limit": -1}, ENDLESS),
+        ("classic", usual | {"x-queue-type": "classic"}, ENDLESS),
+        ("nowhere-to-go", QUORUM, ENDLESS),
+        ("patient", usual | {"x-delivery-limit": -1}, ENDLESS),
     ):
         channel.queue_declare(name, durable=True, arguments=arguments)
         assert deliveries(channel, name) == expected, name

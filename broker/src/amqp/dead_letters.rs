@@ -2,7 +2,7 @@
 //!
 //! The leader of a queue does it, or the node that a transient one lives on. A message leaves its queue only once all
 //! that it is routed to have it: whoever leads next sends again what was under way, so it may come twice, never not at
-//! all. One that is routed nowhere is gone.
+//! all. One that is routed nowhere is gone, unless its queue asks for the strategy `at-least-once` by name.
 
 mod progress;
 
@@ -26,7 +26,7 @@ use crate::{
     cluster::{ChannelEvent, Cluster, GENERATED},
     platform::{GroupId, Platform, Sabotage},
     queue::{MessageNumber, Operation, Outcome, Overflow},
-    routing::{Named, full_name, split},
+    routing::{Named, Value, full_name, split},
 };
 
 /// How long a round waits for answers. Later ones count as well, but other letters go ahead meanwhile.
@@ -53,8 +53,14 @@ pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
 /// Forwards what the queue has given up until nothing is left, or another node has to do it.
 async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
     let (channel, mut events) = cluster.open_channel();
-    let mut forwarder =
-        Forwarder { cluster, group, channel, progress: Progress::default(), passing_on: BTreeSet::new() };
+    let mut forwarder = Forwarder {
+        cluster,
+        group,
+        channel,
+        progress: Progress::default(),
+        passing_on: BTreeSet::new(),
+        warned: false,
+    };
     while cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.learn(queue.dead_numbers())).is_some() {
         let round = forwarder.progress.next_round(cluster.platform().now());
         let mut idle = round.is_empty();
@@ -91,6 +97,8 @@ struct Forwarder<'a, P: Platform> {
     progress: Progress,
     /// Publishes to queues that, when they were sent, made a dead letter of their own of what they refuse.
     passing_on: BTreeSet<(GroupId, u64)>,
+    /// The log has said that letters wait for a route.
+    warned: bool,
 }
 
 impl<P: Platform> Forwarder<'_, P> {
@@ -112,7 +120,14 @@ impl<P: Platform> Forwarder<'_, P> {
             // They could be read when the message was published.
             let properties = codec::decode_properties(&forwarded.message.properties).unwrap_or_default();
             let (delay, priority) = (asked(&properties), properties.priority().unwrap_or(0));
-            for target in targets(cluster, vhost, &forwarded, &properties).await {
+            let targets = targets(cluster, vhost, &forwarded, &properties).await;
+            if targets.is_none() && self.waits_for_routes() {
+                self.progress.keep_unrouted(letter.number, cluster.platform().now());
+                if !std::mem::replace(&mut self.warned, true) {
+                    tracing::warn!("dead letters of queue {} have no route: they wait for one", Named(&name));
+                }
+            }
+            for target in targets.unwrap_or_default() {
                 self.progress.route(letter.number, target, || {
                     let message = forwarded.message.clone();
                     let ttl = delay.filter(|_| cluster.is_waiting_queue(target)).or(forwarded.ttl);
@@ -122,6 +137,15 @@ impl<P: Platform> Forwarder<'_, P> {
                 });
             }
         }
+    }
+
+    fn waits_for_routes(&self) -> bool {
+        let meta = self.cluster.meta();
+        meta.queue_of(self.group).is_some_and(|(name, queue)| {
+            let (vhost, name) = split(name);
+            let arguments = meta.policies().applied(vhost, name, &queue.spec.arguments);
+            arguments.get("x-dead-letter-strategy").and_then(Value::as_text) == Some("at-least-once")
+        })
     }
 
     fn hear(&mut self, event: &ChannelEvent) {
@@ -151,13 +175,13 @@ fn passes_on<P: Platform>(cluster: &Cluster<P>, group: GroupId) -> bool {
         .is_some_and(|rules| rules.overflow == Overflow::RejectToDeadLetters && rules.dead_letters.is_some())
 }
 
-/// The queues that a dead letter goes to, but for those that it would only circle through.
+/// The queues that a dead letter goes to, but for those that it would only circle through; `None`: it has no route.
 async fn targets<P: Platform>(
     cluster: &Cluster<P>,
     vhost: &str,
     forwarded: &Forwarded,
     properties: &BasicProperties,
-) -> Vec<GroupId> {
+) -> Option<Vec<GroupId>> {
     let exchange = full_name(vhost, &forwarded.exchange);
     loop {
         let mut lacking = BTreeSet::new();
@@ -174,8 +198,8 @@ async fn targets<P: Platform>(
                 let private = forwarded.routing_keys.iter().filter(|_| exchange.is_empty());
                 let private = private.filter_map(|key| Some((key.as_str(), cluster.private_group(key).flatten()?)));
                 let groups: BTreeMap<&str, GroupId> = found.chain(private).collect();
-                let wanted = groups.into_iter().filter(|(name, _)| !forwarded.is_in_circles(split(name).1));
-                return wanted.map(|(_, group)| group).collect();
+                let wanted = groups.iter().filter(|(name, _)| !forwarded.is_in_circles(split(name).1));
+                return (!groups.is_empty()).then(|| wanted.map(|(_, group)| *group).collect());
             }
         }
         cluster.define_waiting_queues(lacking).await;

@@ -54,7 +54,11 @@ pub(super) enum HandshakeError {
 
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
-        Self::Lost(error.to_string())
+        match error.kind() {
+            // TLS says so of a certificate that is missing or wrong, which belongs in the log.
+            io::ErrorKind::InvalidData => Self::Gone(error.to_string()),
+            _ => Self::Lost(error.to_string()),
+        }
     }
 }
 

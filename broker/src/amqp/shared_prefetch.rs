@@ -118,7 +118,7 @@ impl<P: Platform> Channel<P> {
 
     /// A message came for which the shared limit has no room, or which another one is to come before.
     pub(super) fn decline(&mut self, group: GroupId, id: u64, delivery: Delivery) {
-        if !self.cluster().all_have(level::HELD) {
+        if !self.may_use(group, level::HELD) {
             // Older nodes know no consumer that is held back.
             self.parked.push_back((group, id, delivery));
             return;
@@ -130,6 +130,12 @@ impl<P: Platform> Channel<P> {
         if !self.cluster().platform().sabotaged(Sabotage::DeclinedOvertaken) {
             self.sharing.declined.entry(group).or_default().insert(sequence, delivery.number);
         }
+    }
+
+    /// Whether the queue's replicas understand `level`. Once messages are on their way back, those behind them must
+    /// follow, also if a node has joined whose level is not known yet: parked, they would be tried again without end.
+    fn may_use(&self, group: GroupId, level: u32) -> bool {
+        self.sharing.declined.contains_key(&group) || self.cluster().all_have(level)
     }
 
     /// Nothing more is for this consumer until its turn comes.
@@ -227,7 +233,7 @@ impl<P: Platform> Channel<P> {
 
     /// The message was not sent to the client. Gives the operation's number.
     fn give_back_unseen(&self, group: GroupId, message: MessageNumber) -> u64 {
-        let settle = if self.cluster().all_have(level::UNSEEN) { Settle::Unseen } else { Settle::Release };
+        let settle = if self.may_use(group, level::UNSEEN) { Settle::Unseen } else { Settle::Release };
         let (channel, messages) = (self.parts.id, vec![message]);
         self.cluster().submit(group, Operation::Settle { channel, messages, settle })
     }

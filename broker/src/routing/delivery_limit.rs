@@ -1,7 +1,8 @@
 //! How often a queue lets a message come back: by its declaration, by policies, or else by default.
 //!
 //! The default is that of the node through which the queue was declared, and is stored among its arguments. So all
-//! replicas agree on it, and a queue that began without one never gets one by an upgrade.
+//! replicas agree on it, and a queue that began without one never gets one by an upgrade. It counts only while the
+//! queue has a dead-letter exchange: a confirmed message is not dropped by a limit that nobody asked for.
 
 use super::{Arguments, Policies, QueueSpec, Value, queue::is_quorum};
 
@@ -18,7 +19,9 @@ impl QueueSpec {
         if is_quorum(&self.arguments) && !self.arguments.contains_key(DELIVERY_LIMIT) {
             spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
             // A queue begins with the lower one of this and a policy's.
-            if policies.numbers(vhost, name, DELIVERY_LIMIT).next().is_none() {
+            if policies.numbers(vhost, name, DELIVERY_LIMIT).next().is_none()
+                && policies.has_dead_letters(vhost, name, &self.arguments)
+            {
                 spec.arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(default.into()));
             }
         }
@@ -44,7 +47,11 @@ impl Policies {
         let declared = number(DELIVERY_LIMIT).filter(|_| default.is_none());
         let ruled = self.numbers(vhost, name, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
         let lowest = ruled.chain(declared).min_by_key(|limit| (*limit < 0, *limit));
-        lowest.or(default).filter(|limit| *limit >= 0)
+        lowest.or(default.filter(|_| self.has_dead_letters(vhost, name, stored))).filter(|limit| *limit >= 0)
+    }
+
+    fn has_dead_letters(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
+        self.applied(vhost, name, stored).contains_key("x-dead-letter-exchange")
     }
 }
 
@@ -64,6 +71,7 @@ mod tests {
 
     fn spec(kind: &str, limit: Option<i64>) -> QueueSpec {
         let mut arguments = Arguments::from([("x-queue-type".to_owned(), Value::text(kind))]);
+        arguments.insert("x-dead-letter-exchange".to_owned(), Value::text("dead"));
         arguments.extend(limit.map(|limit| (DELIVERY_LIMIT.to_owned(), Value::Integer(limit))));
         QueueSpec { arguments, ..QueueSpec::default() }
     }

@@ -266,7 +266,7 @@ mod tests {
         let kind = |name: &str| ("x-queue-type", Value::text(name));
         assert_eq!((in_force(&[]), in_force(&[kind("classic")]), in_force(&[kind("quorum")])), (None, None, Some(2)));
         let own = (DELIVERY_LIMIT, Value::Integer(5));
-        assert_eq!((in_force(&[own.clone()]), in_force(&[kind("quorum"), own])), (Some(5), Some(2)));
+        assert_eq!((in_force(std::slice::from_ref(&own)), in_force(&[kind("quorum"), own])), (Some(5), Some(2)));
     }
 
     #[test]

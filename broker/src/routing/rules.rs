@@ -43,7 +43,7 @@ const OF_QUEUES: [(&str, Kind); 22] = [
     ("x-overflow", Kind::OneOf(&["drop-head", "reject-publish", "reject-publish-dlx"])),
     ("x-dead-letter-exchange", Kind::Text),
     ("x-dead-letter-routing-key", Kind::Text),
-    // Each is forwarded at least once, whatever is asked for.
+    // It decides about those without a route: all others are forwarded at least once.
     ("x-dead-letter-strategy", Kind::OneOf(&["at-most-once", "at-least-once"])),
     ("x-delivery-limit", Kind::Number(-1)),
     (CONSUMER_TIMEOUT, Kind::Time(1)),

@@ -299,7 +299,7 @@ impl<P: Platform> Publisher<P> {
                 && self.has_more()
                 && due <= now
                 && link.takes_publishes()
-                && (self.may_publish(outstanding.len()) || self.plan.conduct.ignores_flow())
+                && self.will_publish(outstanding.len())
             {
                 if !self.may_publish(outstanding.len()) {
                     self.plan.conduct.forced_one();
@@ -315,7 +315,7 @@ impl<P: Platform> Publisher<P> {
                     ending_since = Some(now);
                 }
             }
-            let may = self.may_publish(outstanding.len()) || self.plan.conduct.ignores_flow();
+            let may = self.will_publish(outstanding.len());
             let free = loading && self.has_more() && may && link.takes_publishes();
             let pause = if free { due.saturating_sub(now).min(PHASE_POLL) } else { PHASE_POLL };
             tokio::select! {
@@ -372,6 +372,11 @@ impl<P: Platform> Publisher<P> {
     /// Whether one more publish may be made while so many have no outcome.
     fn may_publish(&self, open: usize) -> bool {
         !self.blocked && open < self.plan.in_flight
+    }
+
+    /// The same where a fault has it ignore its limits. Even then it waits for a commit, as every library does.
+    fn will_publish(&self, open: usize) -> bool {
+        self.may_publish(open) || self.plan.conduct.ignores_flow() && (open == 0 || !self.plan.role.setup.transactions)
     }
 
     /// Right behind a publish, so that one at least has no answer yet. Whether it is to end.

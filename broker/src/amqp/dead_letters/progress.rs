@@ -17,6 +17,9 @@ const BATCH: usize = 64;
 /// How long to wait for room in a queue that refused a message.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
+/// About so many letters without a route are tried again in each such pause.
+const UNROUTED_TRIES: usize = 1000;
+
 #[derive(Default)]
 pub(super) struct Progress {
     letters: BTreeMap<MessageNumber, Letter>,
@@ -25,6 +28,8 @@ pub(super) struct Progress {
     /// Those that may have arrived everywhere.
     touched: BTreeSet<MessageNumber>,
     lanes: BTreeMap<GroupId, Lane>,
+    /// Those that must arrive and have no route, by when they are tried again.
+    unrouted: BTreeSet<(Duration, MessageNumber)>,
 }
 
 #[derive(Default)]
@@ -68,6 +73,8 @@ impl Progress {
                 round.insert(number);
             }
         }
+        let due = self.unrouted.extract_if(..(now, MessageNumber(0)), |_| true);
+        round.extend(due.take(BATCH).map(|(_, number)| number));
         self.touched.extend(&round);
         round
     }
@@ -87,6 +94,15 @@ impl Progress {
             lane.sent.insert(sequence, number);
         }
         letter.open += 1;
+    }
+
+    /// Keeps a letter of this round for a later one, unless some queue has it or is to get it.
+    pub(super) fn keep_unrouted(&mut self, number: MessageNumber, now: Duration) {
+        if self.letters[&number].targets.is_empty() {
+            let pauses = u32::try_from(1 + self.unrouted.len() / UNROUTED_TRIES).unwrap_or(u32::MAX);
+            self.unrouted.insert((now + FULL_PAUSE * pauses, number));
+            self.touched.remove(&number);
+        }
     }
 
     /// Whether something that was sent in this round has no answer yet.

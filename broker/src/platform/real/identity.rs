@@ -56,7 +56,7 @@ pub enum IdentityError {
     Pem { file: String, source: rustls::pki_types::pem::Error },
     #[error("{0} holds no certificate")]
     Empty(String),
-    #[error("certificate and key do not go together: {0}")]
+    #[error("certificate and key do not go together, or the certificate is not of X.509 version 3: {0}")]
     Rejected(#[from] rustls::Error),
     #[error("the certificates of {file} cannot vouch for clients: {reason}")]
     Authority { file: String, reason: String },

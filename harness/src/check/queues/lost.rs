@@ -19,7 +19,7 @@ impl Invariant {
             Self::DeliveryCount => "a message's delivery count is wrong",
             Self::SettleApplied => "an ack, nack or reject did not do what it should",
             Self::Prefetch => "a consumer got more messages than its prefetch allows",
-            Self::ConfirmProtocol => "a publish did not get exactly one outcome",
+            Self::ConfirmProtocol => "a publish did not get its one right outcome",
             Self::QueueLinearizable => "a queue did not work as one queue",
             Self::OneLeaderPerTerm => "a queue had two leaders at once",
             Self::LogMatching => "the replicas of a queue have different logs",
