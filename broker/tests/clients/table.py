@@ -52,7 +52,7 @@ def main(folder, brokers, *suites):
         wrong += [f"{suite}: nothing passed on {name}: see {folder}/{name}.log" for name in ran if not passes[name]]
         if passes.get("warren"):
             for name, why in only_warren_fails(ran.get("rabbitmq", {}), ran["warren"]).items():
-                reason = exceptions.get(suite, {}).get(name)
+                reason = exceptions.get(suite, {}).get(name.split("[")[0])
                 (known if reason else wrong).append(f"{suite}: {name}: {reason or why[:200]}".replace("\n", " "))
     for title, lines in (("known exceptions", known), ("failures", wrong)):
         if lines:
