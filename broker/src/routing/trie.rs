@@ -1,6 +1,11 @@
 //! Bindings by the steps that lead to them: the words of a topic pattern, or the conditions on headers.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasherDefault, DefaultHasher, Hash},
+};
+
+use indexmap::IndexMap;
 
 use super::Destination;
 
@@ -13,8 +18,8 @@ pub(super) struct Trie<Step> {
 
 #[derive(Clone, Debug)]
 pub(super) struct Node<Step> {
-    /// The place behind each step.
-    pub(super) next: BTreeMap<Step, usize>,
+    /// The place behind each step. Hashed, so that many take no longer than few; no order depends on the hashes.
+    pub(super) next: IndexMap<Step, usize, BuildHasherDefault<DefaultHasher>>,
     /// Where paths that end here lead, and how many bindings say so.
     pub(super) here: BTreeMap<Destination, u32>,
 }
@@ -24,7 +29,7 @@ pub(super) const ROOT: usize = 0;
 
 impl<Step> Node<Step> {
     fn empty() -> Self {
-        Self { next: BTreeMap::new(), here: BTreeMap::new() }
+        Self { next: IndexMap::default(), here: BTreeMap::new() }
     }
 
     fn is_empty(&self) -> bool {
@@ -38,7 +43,7 @@ impl<Step> Default for Trie<Step> {
     }
 }
 
-impl<Step: Ord> Trie<Step> {
+impl<Step: Eq + Hash> Trie<Step> {
     pub(super) fn at(&self, place: usize) -> &Node<Step> {
         &self.nodes[place]
     }
@@ -78,7 +83,7 @@ impl<Step: Ord> Trie<Step> {
         while self.nodes[at].is_empty()
             && let Some((parent, step)) = taken.pop()
         {
-            self.nodes[parent].next.remove(&step);
+            self.nodes[parent].next.swap_remove(&step);
             self.free.push(at);
             at = parent;
         }

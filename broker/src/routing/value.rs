@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub type Arguments = BTreeMap<String, Value>;
 
 /// A field's value. Integers of all widths are one kind: clients choose different ones for the same number.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Value {
     Void,
     Bool(bool),
