@@ -11,10 +11,11 @@ import table
 BOTH = "ok first\nok second\n"
 
 
-def exit_code(**logs):
+def exit_code(again="", **logs):
     with tempfile.TemporaryDirectory() as folder, contextlib.redirect_stdout(io.StringIO()):
         for broker, log in logs.items():
             pathlib.Path(folder, f"java.{broker}.txt").write_text(log)
+        pathlib.Path(folder, "java.warren.again.txt").write_text(again)
         return table.main(folder, " ".join(logs), "java")
 
 
@@ -23,6 +24,11 @@ class Verdict(unittest.TestCase):
         failing = "ok first\nFAILED second: no\n"
         self.assertEqual(exit_code(rabbitmq=BOTH, warren=failing), 1)
         self.assertEqual(exit_code(rabbitmq=failing, warren=failing), 0)
+
+    def test_a_test_fails_if_it_fails_twice(self):
+        failing = "ok first\nFAILED second: no\n"
+        self.assertEqual(exit_code(warren=failing, again=failing), 1)
+        self.assertEqual(exit_code(warren=failing, again="ok second\n"), 0)
 
     def test_what_did_not_run_has_not_passed(self):
         self.assertEqual(exit_code(warren=BOTH), 0)
