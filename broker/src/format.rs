@@ -3,6 +3,8 @@
 //! Format 1 had no version: a snapshot began with the length of a list. Later ones begin with a length that no list
 //! has, and their version. What each version looked like stays readable; `broker/README.md` lists them.
 
+use crate::level;
+
 /// The first one with users, permissions and policies.
 pub(crate) const RULED: u8 = 4;
 
@@ -21,11 +23,23 @@ pub(crate) const UNSEEN: u8 = 7;
 /// The first one where the log of a queue may hold consumers back.
 pub(crate) const HELD: u8 = 8;
 
+/// The first one where a policy may be for one type of queue, or set priorities or a single active consumer.
+pub(crate) const WIDER_POLICIES: u8 = 9;
+
 /// The first one that only later programs know.
-pub(crate) const UNKNOWN: u8 = HELD + 1;
+pub(crate) const UNKNOWN: u8 = WIDER_POLICIES + 1;
 
 /// As the length of a list: 2³² - 1.
 const MARK: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x0f];
+
+/// That of metadata with users or policies of this [`level`].
+pub(crate) fn of_metadata(level: u32) -> u8 {
+    match level {
+        level::WIDER_POLICIES.. => WIDER_POLICIES,
+        level::ARGON2.. => ARGON2,
+        _ => RULED,
+    }
+}
 
 /// What a snapshot of `version` begins with. Format 1 has no such beginning.
 pub(crate) fn begin(version: u8) -> Vec<u8> {

@@ -27,5 +27,8 @@ pub(crate) const BLIND_COPIES: u32 = DEFAULT_LIMIT;
 /// Names that the broker makes up have hyphens between their parts: older nodes look for dots.
 pub(crate) const HYPHENS: u32 = DEFAULT_LIMIT;
 
+/// A policy can be for one type of queue, and can set priorities and a single active consumer.
+pub(crate) const WIDER_POLICIES: u32 = 5;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
-pub(crate) const OWN: u32 = DEFAULT_LIMIT;
+pub(crate) const OWN: u32 = WIDER_POLICIES;

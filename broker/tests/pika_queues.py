@@ -306,6 +306,26 @@ def check_dead_letters(cluster):
     other.close()
 
 
+def check_expiry_under_publishes(cluster):
+    """Publishing is no use of a queue, through whichever node."""
+    owner, other = cluster.connect("n1"), cluster.connect("n2")
+    name = f"abandoned-{uuid.uuid4()}"
+    owner.channel().queue_declare(name, arguments={"x-expires": 1000})
+    channel = other.channel()
+    channel.confirm_delivery()
+
+    def comes_back():
+        try:
+            channel.basic_publish("", name, b"", mandatory=True)
+        except pika.exceptions.UnroutableError:
+            return True
+        return False
+
+    until("the queue to expire", comes_back)
+    owner.close()
+    other.close()
+
+
 def check_order(cluster):
     """Priorities, a single active consumer, one that wants to be alone, and a limit over a whole channel."""
     connection = cluster.connect("n2")

@@ -372,6 +372,14 @@ impl<P: Platform> Channel<P> {
             }
             ChannelEvent::Deliver { group, consumer, delivery } => self.on_delivery(group, consumer, delivery),
             ChannelEvent::Revoked { group } => self.on_revoked(group),
+            ChannelEvent::Unreachable { group } => {
+                if self.awaited.take_if(|(of, _)| *of == group).is_some() {
+                    self.answer = Some(Outcome::Ended);
+                }
+                if let Some(confirms) = &mut self.confirms {
+                    confirms.queue_gone(group, true);
+                }
+            }
             ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => {
                 self.forget(group);
                 // What a transient queue had taken was in it when it was deleted, or came too late to be routed there.

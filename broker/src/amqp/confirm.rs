@@ -56,6 +56,15 @@ impl Confirms {
         }
     }
 
+    /// The latest publish is nacked, whatever its queues say.
+    pub(super) fn refuse_latest(&mut self) {
+        if let Some(open) = self.open.get_mut(&self.last) {
+            open.lost = true;
+        } else if self.acked.remove(&self.last) {
+            self.nacked.insert(self.last);
+        }
+    }
+
     /// How many publishes are not answered yet.
     pub(super) fn waiting(&self) -> usize {
         self.open.len()

@@ -273,7 +273,9 @@ impl<P: Platform> Connection<P> {
     ) {
         let end = self.read(&mut incoming, &mut endings).await;
         let settled = self.end_channels(&mut endings).await;
-        self.end_exclusive().await;
+        if matches!(end, End::ByClient) || !self.server.cluster.platform().sabotaged(Sabotage::ExclusiveOutlives) {
+            self.end_exclusive().await;
+        }
         self.server.cluster.clients().remove(self.id);
         // Without an answer the client knows that it cannot count on its last acks.
         if let End::ByClient = end

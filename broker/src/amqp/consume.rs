@@ -23,7 +23,7 @@ use crate::{
     cluster::{Cluster, ConsumerStatus, REPLIES},
     platform::{GroupId, Observation, Platform, Sabotage},
     queue::{Acks, ConsumerKey, Delivery, Operation, Outcome, Settle},
-    routing::{Named, QueueSpec, Refusal, Right, SINGLE_ACTIVE, Value},
+    routing::{Named, QueueSpec, Refusal, Right},
 };
 
 /// How many deliveries of the message failed before, as RabbitMQ's quorum queues count: the client rejected it, or its
@@ -115,11 +115,12 @@ impl<P: Platform> Channel<P> {
         let (name, queue) = self.existing_queue(&wanted).await?;
         self.note_timeout(&name, &queue);
         let in_use = || AmqpError::new(ReplyCode::AccessRefused, format!("queue {} in exclusive use", Named(&name)));
-        if consume.exclusive && queue.spec.arguments.get(SINGLE_ACTIVE) == Some(&Value::Bool(true)) {
+        if consume.exclusive && self.cluster().serves_single(queue.group) {
             return Err(in_use());
         }
         let priority = match consume.arguments.inner().get(PRIORITY_ARGUMENT) {
             None => 0,
+            Some(_) if self.cluster().platform().sabotaged(Sabotage::ConsumerRankIgnored) => 0,
             Some(value) => integer(value).and_then(|priority| i32::try_from(priority).ok()).ok_or_else(|| {
                 let text = format!("invalid arg '{PRIORITY_ARGUMENT}' for queue {}: not a number", Named(&name));
                 AmqpError::new(ReplyCode::PreconditionFailed, text)
@@ -389,7 +390,10 @@ impl<P: Platform> Channel<P> {
             Acks::Automatic => self.unacked.next_tag(),
         };
         let (message, channel, count) = (delivery.number.0, self.parts.id, delivery.delivery_count);
-        self.cluster().platform().observe(Observation::Delivered { group, message, channel, count, tag });
+        // Nothing else is observed of a queue without a log.
+        if !group.is_transient() {
+            self.cluster().platform().observe(Observation::Delivered { group, message, channel, count, tag });
+        }
         tag
     }
 

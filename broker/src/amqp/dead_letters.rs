@@ -162,7 +162,9 @@ impl<P: Platform> Forwarder<'_, P> {
                     tracing::warn!("queue {} is full: messages for it wait in queue {}", Named(to), Named(from));
                 }
             }
-            ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => self.progress.gone(group),
+            ChannelEvent::QueueDeleted { group }
+            | ChannelEvent::QueueLost { group }
+            | ChannelEvent::Unreachable { group } => self.progress.gone(group),
             _ => {}
         }
     }

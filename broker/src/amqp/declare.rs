@@ -57,7 +57,7 @@ impl<P: Platform> Channel<P> {
                 let (queue, exchange) = (unbind.queue.as_str(), unbind.exchange.as_str());
                 self.permit_binding_of(queue, exchange, unbind.routing_key.as_str()).await?;
                 let queue = self.queue_name(unbind.queue.as_str())?;
-                if let Some(record) = self.local_queue(&queue) {
+                if let Some(record) = self.find_queue(&queue).await? {
                     self.check_access(&queue, &record)?;
                 }
                 let routing_key = self.routing_key(unbind.queue.as_str(), unbind.routing_key.as_str())?;

@@ -6,21 +6,25 @@ use super::{
 };
 use crate::{
     cluster::is_private,
-    platform::Platform,
+    platform::{Platform, Sabotage},
     queue::Operation,
     routing::{MetaOperation, QueueRecord, Refusal, full_name},
 };
 
 impl<P: Platform> Channel<P> {
-    /// The queue called `name`, if there is one. Before it says no, it makes sure that this node's view is not stale.
+    /// The queue called `name`, if there is one. Before it says no, or names one that lives on another node alone, it
+    /// makes sure that this node's view is not stale.
     ///
     /// # Errors
     /// 405 if it is a private queue of another node's client.
     pub(super) async fn find_queue(&mut self, name: &str) -> Result<Option<QueueRecord>, AmqpError> {
-        if let found @ Some(_) = self.local_queue(name) {
+        let found = self.local_queue(name);
+        if found.as_ref().is_some_and(|queue| !self.cluster().is_foreign(queue.group)) {
             return Ok(found);
         }
-        if let Some(Some(group)) = self.cluster().private_group(name) {
+        if found.is_none()
+            && let Some(Some(group)) = self.cluster().private_group(name)
+        {
             let is_there = self.outcome(group, Operation::Count { channel: self.parts.id }).await.is_ok();
             return if is_there { Err(Refusal::locked(name).into()) } else { Ok(None) };
         }
@@ -52,6 +56,9 @@ impl<P: Platform> Channel<P> {
     /// # Errors
     /// 405 if the queue is exclusive to another connection.
     pub(super) fn check_access(&self, name: &str, queue: &QueueRecord) -> Result<(), AmqpError> {
+        if self.cluster().platform().sabotaged(Sabotage::ExclusiveShared) {
+            return Ok(());
+        }
         Ok(queue.check_access(name, self.cluster().session(), self.parts.connection)?)
     }
 

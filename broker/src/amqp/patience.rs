@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     platform::{GroupId, Platform, Sabotage},
-    routing::{CONSUMER_TIMEOUT, Policies, QueueRecord, Value, split},
+    routing::{Arguments, CONSUMER_TIMEOUT, Policies, QueueRecord, Value, split},
 };
 
 /// The longest from one look to the next.
@@ -35,14 +35,14 @@ pub(super) struct Timeouts {
 
 struct Source {
     name: String,
-    /// Milliseconds.
-    declared: Option<i64>,
+    declared: Arguments,
 }
 
 impl Source {
     /// The lowest that the declaration and policies say.
     fn timeout(&self, vhost: &str, policies: &Policies) -> Option<Duration> {
-        let lowest = policies.numbers(vhost, &self.name, CONSUMER_TIMEOUT).chain(self.declared).min()?;
+        let own = self.declared.get(CONSUMER_TIMEOUT).and_then(Value::as_integer);
+        let lowest = policies.numbers(vhost, &self.name, &self.declared, CONSUMER_TIMEOUT).chain(own).min()?;
         Some(Duration::from_millis(lowest.unsigned_abs()))
     }
 }
@@ -53,8 +53,7 @@ impl<P: Platform> Channel<P> {
         if self.timeouts.queues.contains_key(&queue.group) {
             return;
         }
-        let declared = queue.spec.arguments.get(CONSUMER_TIMEOUT).and_then(Value::as_integer);
-        let source = Source { name: split(name).1.to_owned(), declared };
+        let source = Source { name: split(name).1.to_owned(), declared: queue.spec.arguments.clone() };
         if between_looks(self.timeout_of(Some(&source))) < self.timeouts.between {
             self.timeouts.planned_by = None;
         }

@@ -20,10 +20,10 @@ use super::{
     tamper,
 };
 use crate::{
-    cluster::Shortage,
+    cluster::{Shortage, is_private},
     level,
     platform::{GroupId, Platform, Sabotage},
-    queue::{Message, Operation},
+    queue::{Message, Operation, Settle},
     routing::{Exchange, Named, Refusal, Right},
 };
 
@@ -78,6 +78,10 @@ impl<P: Platform> Channel<P> {
             body: content.body,
         };
         self.copies += groups.len().saturating_sub(1);
+        // A publisher cannot wait for room on the way to a node that may never come back.
+        let (cluster, most) = (self.cluster(), self.parts.server.config.backlog_max);
+        let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > most;
+        let refused = groups.extract_if(.., overfull).count() > 0;
         let mut operations = Vec::with_capacity(groups.len());
         for group in groups {
             let (channel, mut message) = (self.parts.id, message.clone());
@@ -102,6 +106,9 @@ impl<P: Platform> Channel<P> {
         }
         if let Some(confirms) = &mut self.confirms {
             confirms.published(operations);
+            if refused {
+                confirms.refuse_latest();
+            }
         }
         Ok(())
     }
@@ -127,8 +134,7 @@ impl<P: Platform> Channel<P> {
 
     /// The queues that the message goes to, each once; `None` if there is no such exchange.
     ///
-    /// A queue that this node knows by its name is there, or its own log says that it is not. Everything else (that
-    /// there is none, and what an exchange is bound to) is read behind a barrier: this node may be behind what the
+    /// Unless [`Self::is_certain`] of all names, it is read behind a barrier: this node may be behind what the
     /// publisher was told elsewhere, and would confirm a message that it keeps nowhere.
     ///
     /// # Errors
@@ -143,7 +149,7 @@ impl<P: Platform> Channel<P> {
         let exchange = exchange.as_str();
         let copies = addressing.copies.iter().map(String::as_str);
         let keys = || std::iter::once(publish.routing_key.as_str()).chain(copies.clone());
-        let known = exchange.is_empty() && keys().all(|key| self.named_queue(key).is_some());
+        let known = exchange.is_empty() && keys().all(|key| self.is_certain(key));
         if !known && !self.cluster().platform().sabotaged(Sabotage::StaleRoutes) {
             let cluster = self.cluster().clone();
             self.meanwhile(async move { cluster.pass(barrier).await }).await;
@@ -174,6 +180,13 @@ impl<P: Platform> Channel<P> {
         Ok(Some(self.living(publish, groups).await))
     }
 
+    /// Whether the name needs no barrier. A replicated queue is there, or its own log refuses the message. One that
+    /// lived on another node may have a successor of the same name by now; private names are never used again.
+    fn is_certain(&self, name: &str) -> bool {
+        let found = self.named_queue(name);
+        found.is_some_and(|group| !group.is_some_and(|group| self.cluster().is_foreign(group)) || is_private(name))
+    }
+
     /// The queue of that name, or that there is none; `None` if this node cannot tell without a barrier.
     fn named_queue(&self, name: &str) -> Option<Option<GroupId>> {
         let name = &self.full_name(name);
@@ -188,8 +201,14 @@ impl<P: Platform> Channel<P> {
     /// publishes wants to know.
     async fn living(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
         for group in groups.clone() {
-            let count = Operation::Count { channel: self.parts.id };
-            if publish.mandatory && self.cluster().is_foreign(group) && self.outcome(group, count).await.is_err() {
+            // It settles nothing. A count would be a use, and keep the queue from expiring.
+            let probe = Operation::Settle { channel: self.parts.id, messages: Vec::new(), settle: Settle::Ack };
+            if publish.mandatory
+                && self.cluster().is_foreign(group)
+                && !self.cluster().is_unreachable(group)
+                && self.outcome(group, probe).await.is_err()
+                && self.deleted.contains(&group)
+            {
                 groups.retain(|other| *other != group);
             }
         }

@@ -111,7 +111,7 @@ impl<P: Platform> Inner<P> {
     /// that they would misunderstand.
     fn keep_level(&self) {
         let level = self.meta.borrow().state.level();
-        self.need(level, format::ARGON2);
+        self.need(level, format::of_metadata(level));
     }
 
     fn need(&self, level: u32, format: u8) {

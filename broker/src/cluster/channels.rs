@@ -46,6 +46,13 @@ impl Channels {
         }
     }
 
+    /// Every channel that used the group hears that its node is silent.
+    pub(super) fn unreachable(&self, group: GroupId) {
+        for channel in self.open.values().filter(|channel| channel.groups.contains(&group)) {
+            channel.events.send(ChannelEvent::Unreachable { group }).ok();
+        }
+    }
+
     /// The group was deleted, or `lost` with its node: every channel that used it hears so.
     pub(super) fn queue_gone(&mut self, group: GroupId, lost: bool) {
         for channel in self.open.values_mut() {

@@ -22,7 +22,7 @@ impl<P: Platform> Inner<P> {
         let now = self.wall_millis();
         let due = |state: &QueueState| state.due_at().is_some_and(|at| at <= now);
         let here = self.transient.borrow().picked(due);
-        for group in here {
+        for group in here.into_iter().filter(|_| !self.platform.sabotaged(Sabotage::TransientUnwatched)) {
             self.apply_here(group, self.session, Operation::Tick);
         }
         let mut found = false;
@@ -81,6 +81,11 @@ impl<P: Platform> Cluster<P> {
             let (vhost, name) = split(name);
             Some(Rules::from(&queue.spec).with(&meta.policies().in_force(vhost, name, &queue.spec.arguments)))
         })
+    }
+
+    /// Whether the queue has a single active consumer, by its declaration or a policy.
+    pub(crate) fn serves_single(&self, group: GroupId) -> bool {
+        self.rules(group).is_some_and(|rules| rules.single_active)
     }
 
     /// Shows a queue's name, where its dead letters go, and its state; `None` if it has no dead letters, or another

@@ -1,11 +1,16 @@
 //! What this node knows of the others: where they are, and whether all understand something new ([`crate::level`]).
 
+use std::time::Duration;
+
 use super::Cluster;
 use crate::{
     level,
     platform::{NodeId, Platform, Sabotage},
     routing::{Hashing, MetaOperation, Refusal, User},
 };
+
+const LEVEL_PATIENCE: Duration = Duration::from_secs(30);
+const LEVEL_POLL: Duration = Duration::from_millis(100);
 
 impl<P: Platform> Cluster<P> {
     /// The members that are older than `level`, as far as this node knows: whoever was away since it started may be.
@@ -37,12 +42,24 @@ impl<P: Platform> Cluster<P> {
     /// # Errors
     /// If a member would not understand the operation.
     pub(super) fn check_level(&self, operation: &MetaOperation) -> Result<(), Refusal> {
+        // Older nodes are not let in any more.
+        if operation.level() <= self.inner.links.required() {
+            return Ok(());
+        }
         match self.older_than(operation.level())[..] {
             [] => Ok(()),
             [node, ..] => {
                 let text = format!("{node} is an older Warren, or away, and may not understand this: upgrade it first");
                 Err(Refusal::precondition_failed(text))
             }
+        }
+    }
+
+    /// Waits a while for members that have not said their level: a node that has just started may not know them yet.
+    pub(crate) async fn await_level(&self, operation: &MetaOperation) {
+        let deadline = self.platform().now() + LEVEL_PATIENCE;
+        while self.check_level(operation).is_err() && self.platform().now() < deadline {
+            self.platform().sleep(LEVEL_POLL).await;
         }
     }
 

@@ -14,7 +14,7 @@ use super::{
     pending::{Gathered, Pending},
 };
 use crate::{
-    platform::{GroupId, NodeId, Platform},
+    platform::{GroupId, NodeId, Platform, Sabotage},
     queue::Operation,
     replication::Frame,
     session::{Admission, Session, Sessions},
@@ -108,6 +108,7 @@ impl<P: Platform> Inner<P> {
             Ok(Parcel::Letters { from: session, first, letters, .. }) if session.node == from => {
                 let admission = self.mail.borrow_mut().incoming.admit(session, first, letters.len());
                 let skip = match admission {
+                    Admission::Apply { .. } if self.platform.sabotaged(Sabotage::MailTwice) => 0,
                     Admission::Apply { skip, .. } => skip,
                     // What is missing comes again.
                     Admission::Gap { .. } => letters.len(),

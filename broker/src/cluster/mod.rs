@@ -90,6 +90,11 @@ pub enum ChannelEvent {
     QueueLost {
         group: GroupId,
     },
+    /// The node of a private queue is silent, so nobody knows what became of operations without an outcome. The queue
+    /// may answer again later. No node says this to another.
+    Unreachable {
+        group: GroupId,
+    },
 }
 
 /// How a node deals with silence in the cluster.
@@ -367,7 +372,7 @@ impl<P: Platform> Cluster<P> {
 
     /// Waits until no more than `bytes` are submitted to the queue and not yet applied here. Cancel-safe.
     pub async fn backlog_below(&self, group: GroupId, bytes: usize) {
-        while self.backlog_bytes(group) > bytes {
+        while self.backlog_bytes(group) > bytes && !self.is_unreachable(group) {
             self.inner.applied.notified().await;
         }
     }

@@ -93,6 +93,12 @@ impl<P: Platform> Cluster<P> {
         group.is_transient() && self.inner.transient.borrow().state_here(group).is_none()
     }
 
+    /// Whether it is a private queue of a node that has been silent for too long.
+    pub(crate) fn is_unreachable(&self, group: GroupId) -> bool {
+        let silent = |session: Session| self.inner.links.silence(session.node) >= self.inner.config.node_lost_after;
+        self.inner.transient.borrow().session_of(group).is_some_and(silent) && self.meta().queue_of(group).is_none()
+    }
+
     /// Has the metadata know a private queue of this session, before anything that is asked of the metadata from now
     /// on.
     pub(crate) fn register(&self, name: &str, QueueRecord { group, spec, home }: QueueRecord) {
@@ -107,11 +113,17 @@ impl<P: Platform> Cluster<P> {
 }
 
 impl<P: Platform> Inner<P> {
-    /// Private queues of sessions that have fallen silent are lost: nothing else would say so.
+    /// Nobody waits any longer for private queues of sessions that have fallen silent. They are not gone by that: their
+    /// owners go on using them if the node comes back.
     pub(super) fn give_up_foreign(&self, silent: impl Fn(Session) -> bool) {
         let lost = self.transient.borrow().introduced(silent);
         let known = |group: &GroupId| self.meta.borrow().state.queue_of(*group).is_some();
-        lost.into_iter().filter(|group| !known(group)).for_each(|group| self.close_elsewhere(group, true));
+        for group in lost.into_iter().filter(|group| !known(group)) {
+            if self.transient.borrow_mut().stop_awaiting(group) {
+                self.channels.borrow().unreachable(group);
+                self.applied.notify_waiters();
+            }
+        }
     }
 }
 

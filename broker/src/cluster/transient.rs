@@ -12,7 +12,7 @@ use super::{
     policies::goes_by,
 };
 use crate::{
-    platform::{GroupId, Platform},
+    platform::{GroupId, Platform, Sabotage},
     queue::{Command, Effect, Operation, QueueState, Rules},
     routing::{Arguments, MetaOperation, Policies, QueueSpec, full_name, split},
     session::Session,
@@ -122,6 +122,13 @@ impl Transient {
         self.elsewhere.get(&group).map(|queue| queue.session)
     }
 
+    /// Whether any outcome was still to come. The numbers go on, as they do where the queue lives.
+    pub(super) fn stop_awaiting(&mut self, group: GroupId) -> bool {
+        self.elsewhere
+            .get_mut(&group)
+            .is_some_and(|queue| std::mem::replace(&mut queue.answered, queue.submitted) < queue.submitted)
+    }
+
     /// Whether the outcome of an operation is still to come.
     pub(super) fn awaits(&self, group: GroupId, sequence: u64) -> bool {
         self.elsewhere.get(&group).is_some_and(|queue| queue.answered < sequence)
@@ -176,7 +183,8 @@ impl<P: Platform> Inner<P> {
             let (before, bytes) = (state.number_last(), state.bytes_in_memory());
             let first = state.applied(session).unwrap_or(0) + 1;
             let now = Some(self.wall_millis());
-            let effects = state.apply_at(now, None, &Command { session, first, operations: vec![operation] });
+            let planted = Sabotage::in_queues(&self.platform);
+            let effects = state.apply_at(now, planted, &Command { session, first, operations: vec![operation] });
             traffic.count(state.number_last() - before, &effects);
             if self.room.change(bytes, state.bytes_in_memory()) {
                 self.applied.notify_waiters();
@@ -234,7 +242,7 @@ impl<P: Platform> Inner<P> {
         if let ChannelEvent::Outcome { group, sequence, .. } = event
             && let Some(queue) = self.transient.borrow_mut().elsewhere.get_mut(&group)
         {
-            queue.answered = sequence;
+            queue.answered = queue.answered.max(sequence);
         }
         self.applied.notify_waiters();
         self.channels.borrow().tell(channel, event);
@@ -262,6 +270,9 @@ impl<P: Platform> Inner<P> {
     pub(super) fn close_transient(&self, group: GroupId, lost: bool) {
         let here = self.transient.borrow().here.get(&group).map(|queue| queue.connection);
         if let Some(owner) = here.filter(|_| lost) {
+            if self.platform.sabotaged(Sabotage::OwnerUntold) {
+                return;
+            }
             // Its clients would wait for ever: few heed `basic.cancel`, and most connect again and declare it anew.
             self.clients.close_users(owner, group, OUT_OF_TOUCH);
         }

@@ -172,6 +172,10 @@ pub(super) struct Login {
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub(super) enum AppliesTo {
     Queues,
+    #[value(name = "quorum_queues")]
+    QuorumQueues,
+    #[value(name = "classic_queues")]
+    ClassicQueues,
     Exchanges,
     #[default]
     All,
@@ -290,6 +294,8 @@ impl Daily {
                     .map_err(|error| format!("the definition is not JSON: {error}"))?;
                 let apply_to = match apply_to {
                     AppliesTo::Queues => "queues",
+                    AppliesTo::QuorumQueues => "quorum_queues",
+                    AppliesTo::ClassicQueues => "classic_queues",
                     AppliesTo::Exchanges => "exchanges",
                     AppliesTo::All => "all",
                 };

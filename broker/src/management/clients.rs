@@ -9,7 +9,7 @@ use crate::{
     cluster::{ChannelStatus, ConnectionStatus, ConsumerName},
     operator::{Reply, Request},
     platform::{NodeId, Platform},
-    routing::{QueueRecord, SINGLE_ACTIVE, split},
+    routing::{QueueRecord, split},
 };
 
 impl<P: Platform> Management<P> {
@@ -64,7 +64,7 @@ impl<P: Platform> Management<P> {
 
     /// Those that are not served yet, over all nodes that can tell.
     async fn waiting_consumers(&self) -> BTreeSet<ConsumerName> {
-        let single = |(_, queue): (&str, &QueueRecord)| queue.spec.arguments.contains_key(SINGLE_ACTIVE);
+        let single = |(_, queue): (&str, &QueueRecord)| self.cluster.serves_single(queue.group);
         if !self.cluster.meta().queues().any(single) {
             return BTreeSet::new();
         }

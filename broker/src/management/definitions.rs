@@ -120,7 +120,12 @@ impl Definitions {
             };
             let done = match &part {
                 Part::Change(MetaOperation::Access(change)) if known.contains(change.user()) => Ok(()),
-                Part::Change(operation) => cluster.change(operation.clone()).await,
+                Part::Change(operation) => {
+                    if at_start {
+                        cluster.await_level(operation).await;
+                    }
+                    cluster.change(operation.clone()).await
+                }
                 Part::Queue { full_name, spec } => cluster.define_queue(full_name, spec).await,
                 Part::User(_) => unreachable!("it has become a change"),
             };

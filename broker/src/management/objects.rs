@@ -85,7 +85,7 @@ impl<P: Platform> Management<P> {
         let node = place.node.map(|node| node.to_string());
         let kind = if spec.is_replicated() { "quorum" } else { "classic" };
         let meta = self.cluster.meta();
-        let [policy, operator_policy] = meta.policies().of_queue(vhost, name);
+        let [policy, operator_policy] = meta.policies().of_queue(vhost, name, &spec.arguments);
         let ruled = meta.policies().meant_for(vhost, name, &spec.arguments);
         let ruled = ruled.into_iter().map(|(name, value)| (name.trim_start_matches("x-").to_owned(), value)).collect();
         let queue = json!({

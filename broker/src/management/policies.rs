@@ -15,8 +15,13 @@ use crate::{
 };
 
 /// What a policy may be for, with RabbitMQ's names.
-const APPLIES_TO: [(AppliesTo, &str); 3] =
-    [(AppliesTo::All, "all"), (AppliesTo::Queues, "queues"), (AppliesTo::Exchanges, "exchanges")];
+const APPLIES_TO: [(AppliesTo, &str); 5] = [
+    (AppliesTo::All, "all"),
+    (AppliesTo::Queues, "queues"),
+    (AppliesTo::Exchanges, "exchanges"),
+    (AppliesTo::QuorumQueues, "quorum_queues"),
+    (AppliesTo::ClassicQueues, "classic_queues"),
+];
 
 impl<P: Platform> Management<P> {
     /// All policies of one kind, by virtual host and name.
@@ -62,15 +67,11 @@ pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, Answer> {
     let pattern = body["pattern"].as_str().ok_or_else(|| Answer::bad_request("pattern is missing"))?.to_owned();
     let applies_to = match body["apply-to"].as_str() {
         None | Some("") => AppliesTo::default(),
-        // Later versions of RabbitMQ have them. Taken for all queues, their limits would drop messages of the others.
-        Some(name @ ("classic_queues" | "quorum_queues")) => {
-            let text = format!("apply-to '{name}' is not supported: say 'queues', with a pattern that fits only those");
-            return Err(Answer::bad_request(text));
-        }
         Some(name) => {
             let known = APPLIES_TO.iter().find(|(_, known)| *known == name).map(|(kind, _)| *kind);
             known.ok_or_else(|| {
-                Answer::bad_request(format!("apply-to is 'all', 'queues' or 'exchanges', not '{name}'"))
+                let known = APPLIES_TO.map(|(_, name)| name).join(", ");
+                Answer::bad_request(format!("apply-to is one of {known}, not '{name}'"))
             })?
         }
     };

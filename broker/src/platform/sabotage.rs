@@ -203,11 +203,22 @@ planted! {
     RollbackKeeps, "rollback-keeps", "what was published before a rollback goes with the next commit", ["no-phantom"];
     BccIgnored, "bcc-ignored", "a message is routed without the keys of its BCC header", ["confirm-protocol", "no-confirmed-loss"];
     BccShown, "bcc-shown", "consumers see the BCC header", ["no-phantom"];
+    OverflowUnlettered, "overflow-unlettered", "what a full queue refuses is no dead letter, although it has reject-publish-dlx", ["dead-letter"];
+    OneMoreFits, "one-more-fits", "a queue refuses messages only when it has one more than its limit", ["max-length"];
+    ConsumerRankIgnored, "consumer-rank-ignored", "a consumer's x-priority is taken and ignored", ["consumer-priority"];
+    // Temporary queues.
+    ExclusiveShared, "exclusive-shared", "any connection may use an exclusive queue", ["temporary-queue"];
+    ExclusiveOutlives, "exclusive-outlives", "an exclusive queue stays if its connection ends without a goodbye", ["temporary-queue"];
+    AutoDeleteStays, "auto-delete-stays", "an auto-delete queue stays after its last consumer", ["temporary-queue"];
+    ExpiresFromAttach, "expires-from-attach", "a queue counts as unused from when its last consumer came, not from when it left", ["temporary-queue"];
+    TransientUnwatched, "transient-unwatched", "a queue that is not durable never expires", ["temporary-queue"];
+    MailTwice, "mail-twice", "what a node sends again to a transient queue of another one is applied again", ["temporary-queue"];
+    OwnerUntold, "owner-untold", "a client does not learn that its queue was given up while its node was cut off", ["temporary-queue"];
 }
 
 impl Sabotage {
     /// Bugs of a queue's own bookkeeping. It knows of no platform, so whoever applies a command tells it.
-    const OF_QUEUES: [Self; 13] = [
+    const OF_QUEUES: [Self; 17] = [
         Self::TurnForgotten,
         Self::RequeueAtEnd,
         Self::CreditLeaks,
@@ -221,6 +232,10 @@ impl Sabotage {
         Self::LifeBeginsAnew,
         Self::OneMoreTry,
         Self::PriorityForgotten,
+        Self::OverflowUnlettered,
+        Self::OneMoreFits,
+        Self::AutoDeleteStays,
+        Self::ExpiresFromAttach,
     ];
 
     /// The one of them that is planted, if one is.

@@ -1,5 +1,7 @@
 //! The queue's state and how commands change it.
 
+mod limits;
+
 use std::collections::BTreeSet;
 
 use super::{
@@ -378,7 +380,7 @@ impl QueueState {
         let priority = priority.min(self.rules.priority_max);
         let terms = Terms { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };
         let refused = self.rules.overflow != Overflow::DropHead && self.is_full();
-        if refused && self.rules.overflow == Overflow::Reject {
+        if refused && (self.rules.overflow == Overflow::Reject || self.has(Sabotage::OverflowUnlettered)) {
             return Outcome::Full;
         }
         self.number_last += 1;
@@ -444,67 +446,6 @@ impl QueueState {
         }
     }
 
-    /// The message is gone, once it has arrived where dead letters go, if there is such a place.
-    fn give_up(&mut self, message: MessageNumber, item: Item, reason: Reason, effects: &mut Vec<Effect>) {
-        if reason != Reason::Rejected || self.rules.dead_letters.is_some() {
-            effects.push(Effect::GivenUp { message, reason });
-        }
-        match self.rules.dead_letters {
-            Some(_) => self.messages.add_dead(message, item, reason),
-            None => effects.push(Effect::Settled { message }),
-        }
-    }
-
-    /// Gives up what is too old, from the front on: who stands behind a younger one waits, as in RabbitMQ.
-    fn drop_expired(&mut self, spared: Option<MessageNumber>, effects: &mut Vec<Effect>) {
-        while let Some((number, terms)) = self.messages.first()
-            && terms.expires_at.is_some_and(|at| at <= self.now)
-            && spared != Some(number)
-            && !self.ended
-            && let Some((number, item)) = self.messages.take_ready()
-        {
-            self.give_up(number, item, Reason::Expired, effects);
-        }
-    }
-
-    /// Whether one more message would be one too many.
-    fn is_full(&self) -> bool {
-        self.rules.length_max.is_some_and(|most| self.ready_count() >= most)
-            || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() >= most)
-    }
-
-    /// Gives up the oldest messages as long as there are too many.
-    fn drop_surplus(&mut self, effects: &mut Vec<Effect>) {
-        while (self.rules.length_max.is_some_and(|most| self.ready_count() > most)
-            || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() > most))
-            && self.rules.overflow == Overflow::DropHead
-            && let Some((number, item)) = self.messages.take_ready()
-        {
-            self.give_up(number, item, Reason::Length, effects);
-        }
-    }
-
-    /// Goes by other arguments from now on. What was published before lives as long as it was said then; dead letters
-    /// that had somewhere to go and have it no more are gone.
-    fn rule(&mut self, arguments: &Arguments, effects: &mut Vec<Effect>) {
-        self.rules = self.rules.with(arguments);
-        self.ruled = Some(arguments.clone());
-        self.used();
-        if self.rules.dead_letters.is_none() {
-            for letter in self.dead_letters(usize::MAX) {
-                self.messages.bury(letter.number);
-                effects.push(Effect::Settled { message: letter.number });
-            }
-        }
-    }
-
-    /// Somebody is interested in the queue.
-    fn used(&mut self) {
-        if self.rules.expires.is_some() {
-            self.used_at = self.now;
-        }
-    }
-
     fn purge(&mut self, effects: &mut Vec<Effect>) -> Outcome {
         let count = self.ready_count();
         while let Some((message, _)) = self.messages.take_ready() {
@@ -516,8 +457,10 @@ impl QueueState {
     /// An auto-delete queue ends after its last consumer: it was `consumed`, and is not any more.
     fn end_if_unused(&mut self, consumed: bool, effects: &mut Vec<Effect>) {
         if consumed && self.consumer_count() == 0 {
-            self.used();
-            if self.rules.auto_delete && !self.ended {
+            if !self.has(Sabotage::ExpiresFromAttach) {
+                self.used();
+            }
+            if self.rules.auto_delete && !self.ended && !self.has(Sabotage::AutoDeleteStays) {
                 self.ended = true;
                 effects.push(Effect::Ended);
             }

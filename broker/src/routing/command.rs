@@ -126,6 +126,7 @@ impl MetaOperation {
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::Access(AccessChange::User { user: Some(user), .. }) => user.level(),
+            Self::SetPolicy { policy: Some(policy), .. } => policy.level(),
             _ => 0,
         }
     }

@@ -19,7 +19,7 @@ impl QueueSpec {
         if is_quorum(&self.arguments) && !self.arguments.contains_key(DELIVERY_LIMIT) {
             spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
             // A queue begins with the lower one of this and a policy's.
-            if policies.numbers(vhost, name, DELIVERY_LIMIT).next().is_none()
+            if policies.numbers(vhost, name, &self.arguments, DELIVERY_LIMIT).next().is_none()
                 && policies.has_dead_letters(vhost, name, &self.arguments)
             {
                 spec.arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(default.into()));
@@ -45,7 +45,7 @@ impl Policies {
         let number = |argument| stored.get(argument).and_then(Value::as_integer);
         let default = number(DEFAULT);
         let declared = number(DELIVERY_LIMIT).filter(|_| default.is_none());
-        let ruled = self.numbers(vhost, name, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
+        let ruled = self.numbers(vhost, name, stored, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
         let lowest = ruled.chain(declared).min_by_key(|limit| (*limit < 0, *limit));
         lowest.or(default.filter(|_| self.has_dead_letters(vhost, name, stored))).filter(|limit| *limit >= 0)
     }

@@ -10,6 +10,7 @@ use super::{
     ALTERNATE_EXCHANGE, Arguments, Refusal, Value, delivery_limit::DELIVERY_LIMIT, full_name, queue::is_quorum, split,
     wrong_argument,
 };
+use crate::level;
 
 /// Whose word it is: an operator's limits count beside any other policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -36,10 +37,32 @@ pub enum AppliesTo {
     All,
     Queues,
     Exchanges,
+    /// Those that are declared with `x-queue-type: quorum`.
+    QuorumQueues,
+    /// All others, whether they have replicas or not.
+    ClassicQueues,
+}
+
+impl AppliesTo {
+    /// The type of a queue that was declared so.
+    fn queue(declared: &Arguments) -> Self {
+        if is_quorum(declared) { Self::QuorumQueues } else { Self::ClassicQueues }
+    }
+
+    fn is_queue_type(self) -> bool {
+        matches!(self, Self::QuorumQueues | Self::ClassicQueues)
+    }
+
+    fn includes(self, kind: Self) -> bool {
+        self == Self::All || self == kind || self == Self::Queues && kind.is_queue_type()
+    }
 }
 
 /// What only a declaration can say, since a queue cannot change it later.
-const DECLARED_ONLY: [&str; 4] = ["queue-type", "quorum-initial-group-size", "max-priority", "single-active-consumer"];
+const DECLARED_ONLY: [&str; 2] = ["queue-type", "quorum-initial-group-size"];
+
+/// What nodes before [`level::WIDER_POLICIES`] take from declarations only.
+const OF_ORDER: [&str; 2] = ["max-priority", "single-active-consumer"];
 
 /// Numbers: of several the lowest counts.
 const LIMITS: [&str; 5] = ["message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit"];
@@ -48,6 +71,12 @@ const LIMITS: [&str; 5] = ["message-ttl", "expires", "max-length", "max-length-b
 const MIRRORING: &str = "ha-";
 
 impl Policy {
+    /// What a node must understand to follow it: see [`level`].
+    pub(super) fn level(&self) -> u32 {
+        let is_wider = self.applies_to.is_queue_type() || OF_ORDER.iter().any(|key| self.definition.contains_key(*key));
+        if is_wider { level::WIDER_POLICIES } else { 0 }
+    }
+
     /// # Errors
     /// 406 for a pattern or a definition that means nothing here.
     pub fn check(&self, operator: bool) -> Result<(), Refusal> {
@@ -79,6 +108,8 @@ pub struct Policies {
     all: BTreeMap<PolicyKey, (Policy, Regex)>,
     /// A hash of them; 0 if there are none.
     hash: u64,
+    /// The highest of their levels.
+    level: u32,
 }
 
 impl Policies {
@@ -87,7 +118,7 @@ impl Policies {
             let pattern = Regex::new(&policy.pattern).ok()?;
             Some((key, (policy, pattern)))
         };
-        let mut policies = Self { all: saved.into_iter().filter_map(compiled).collect(), hash: 0 };
+        let mut policies = Self { all: saved.into_iter().filter_map(compiled).collect(), ..Self::default() };
         policies.rehash();
         policies
     }
@@ -104,6 +135,10 @@ impl Policies {
     /// Differs from before whenever a policy does.
     pub fn hash(&self) -> u64 {
         self.hash
+    }
+
+    pub(super) fn level(&self) -> u32 {
+        self.level
     }
 
     /// A policy that [`Policy::check`] has passed.
@@ -128,6 +163,7 @@ impl Policies {
     fn rehash(&mut self) {
         let bytes = postcard::to_stdvec(&self.saved()).expect("maps, strings and integers always encode");
         self.hash = if self.all.is_empty() { 0 } else { xxh3_64(&bytes) };
+        self.level = self.iter().map(|(_, policy)| policy.level()).max().unwrap_or(0);
     }
 
     /// The policy that counts for something called `name`: an operator's, or the other kind.
@@ -135,7 +171,7 @@ impl Policies {
         let fits = |(key, (policy, pattern)): &(&PolicyKey, &(Policy, Regex))| {
             key.operator == operator
                 && key.vhost == vhost
-                && (policy.applies_to == AppliesTo::All || policy.applies_to == kind)
+                && policy.applies_to.includes(kind)
                 // A pattern that takes too long to try fits nothing.
                 && pattern.is_match(name).unwrap_or(false)
         };
@@ -148,8 +184,8 @@ impl Policies {
     }
 
     /// The names of the policy and the operator's policy that count for a queue.
-    pub fn of_queue(&self, vhost: &str, name: &str) -> [Option<&str>; 2] {
-        [false, true].map(|operator| Some(self.matching(operator, vhost, name, AppliesTo::Queues)?.0))
+    pub fn of_queue(&self, vhost: &str, name: &str, declared: &Arguments) -> [Option<&str>; 2] {
+        [false, true].map(|operator| Some(self.matching(operator, vhost, name, AppliesTo::queue(declared))?.0))
     }
 
     /// The name of the policy that counts for an exchange.
@@ -157,14 +193,9 @@ impl Policies {
         Some(self.matching(false, vhost, name, AppliesTo::Exchanges)?.0)
     }
 
-    /// What policies say about a queue, with its arguments' names.
-    pub fn arguments(&self, vhost: &str, name: &str) -> Arguments {
-        self.applied(vhost, name, &Arguments::new())
-    }
-
-    /// The same, without what means nothing to a queue that was declared so.
+    /// What policies say about a queue that was declared so, with its arguments' names.
     pub fn meant_for(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
-        let mut arguments = self.arguments(vhost, name);
+        let mut arguments = self.added_to(Arguments::new(), vhost, name, AppliesTo::queue(declared));
         if !is_quorum(declared) {
             arguments.remove(DELIVERY_LIMIT);
         }
@@ -183,9 +214,15 @@ impl Policies {
     }
 
     /// What the policies of a queue say in place of an `argument` that is a number.
-    pub(crate) fn numbers(&self, vhost: &str, name: &str, argument: &str) -> impl Iterator<Item = i64> {
+    pub(crate) fn numbers(
+        &self,
+        vhost: &str,
+        name: &str,
+        declared: &Arguments,
+        argument: &str,
+    ) -> impl Iterator<Item = i64> {
         [false, true].into_iter().filter_map(move |operator| {
-            let (_, policy) = self.matching(operator, vhost, name, AppliesTo::Queues)?;
+            let (_, policy) = self.matching(operator, vhost, name, AppliesTo::queue(declared))?;
             policy.definition.get(argument.trim_start_matches("x-"))?.as_integer()
         })
     }
@@ -193,9 +230,12 @@ impl Policies {
     /// The arguments by which a queue goes that was declared with `declared`: of two limits the lower one counts,
     /// otherwise the declaration's word.
     pub fn applied(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
-        let mut arguments = declared.clone();
+        self.added_to(declared.clone(), vhost, name, AppliesTo::queue(declared))
+    }
+
+    fn added_to(&self, mut arguments: Arguments, vhost: &str, name: &str, kind: AppliesTo) -> Arguments {
         for operator in [false, true] {
-            let Some((_, policy)) = self.matching(operator, vhost, name, AppliesTo::Queues) else { continue };
+            let Some((_, policy)) = self.matching(operator, vhost, name, kind) else { continue };
             for (key, value) in &policy.definition {
                 if key == ALTERNATE_EXCHANGE || key.starts_with(MIRRORING) {
                     continue;
@@ -250,7 +290,7 @@ mod tests {
         let own = ("x-overflow", Value::text("drop-head"));
         assert_eq!(applied("orders", std::slice::from_ref(&own)), (Some(50), Some(own.1), 2), "its own word counts");
         assert_eq!(applied("other", &[]), (Some(1), None, 2));
-        assert_eq!(policies.of_queue("/", "orders"), [Some("orders"), Some("most")]);
+        assert_eq!(policies.of_queue("/", "orders", &Arguments::new()), [Some("orders"), Some("most")]);
         assert_eq!(policies.applied("shop", "orders", &Arguments::new()), Arguments::new(), "another virtual host");
     }
 
@@ -270,10 +310,24 @@ mod tests {
     }
 
     #[test]
+    fn a_policy_for_one_type_of_queue_leaves_the_others_to_the_next_best() {
+        let any = policy("", 0, &[("max-length", Value::Integer(1))]);
+        let of_type = |applies_to| Policy { applies_to, ..policy("", 1, &[("max-length", Value::Integer(2))]) };
+        let quorum = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
+        for (applies_to, expected) in [(AppliesTo::QuorumQueues, [2, 1]), (AppliesTo::ClassicQueues, [1, 2])] {
+            let policies = with(&[("any", false, any.clone()), ("typed", false, of_type(applies_to))]);
+            let limit = |declared| policies.in_force("/", "q", declared)["x-max-length"].clone();
+            let unsaid = Arguments::new();
+            assert_eq!([limit(&quorum), limit(&unsaid)], expected.map(Value::Integer));
+            assert_eq!((policies.of_exchange("/", "q"), policies.level()), (Some("any"), level::WIDER_POLICIES));
+        }
+    }
+
+    #[test]
     fn patterns_are_those_that_rabbitmq_understands() {
         let policies = with(&[("app", false, policy(r"^(?!amq\.).*", 0, &[("expires", Value::Integer(9))]))]);
-        assert_eq!(policies.of_queue("/", "orders")[0], Some("app"));
-        assert_eq!(policies.of_queue("/", "amq.gen-1")[0], None);
+        assert_eq!(policies.of_queue("/", "orders", &Arguments::new())[0], Some("app"));
+        assert_eq!(policies.of_queue("/", "amq.gen-1", &Arguments::new())[0], None);
     }
 
     #[test]
@@ -286,7 +340,7 @@ mod tests {
         assert_eq!(refused(true, &[("max-length", number.clone())]), None);
         for (operator, key, value) in [
             (false, "max-lenght", &number),
-            (false, "max-priority", &number),
+            (false, "quorum-initial-group-size", &number),
             (false, "max-length", &Value::text("3")),
             (false, "federation-upstream", &Value::text("x")),
             (true, "dead-letter-exchange", &Value::text("x")),

@@ -11,7 +11,7 @@ use super::{
     state::FIRST_QUEUE_GROUP,
 };
 use crate::{
-    format, level,
+    format,
     platform::{GroupId, NodeId},
     session::Sessions,
 };
@@ -81,7 +81,7 @@ impl MetaState {
         let bytes = if saved.ruled == Ruled::default() {
             postcard::to_extend(&saved, format::begin(WITHOUT_RULES))
         } else {
-            let version = if self.level() >= level::ARGON2 { format::ARGON2 } else { format::RULED };
+            let version = format::of_metadata(self.level());
             postcard::to_extend(&(&saved, &saved.ruled), format::begin(version))
         };
         bytes.expect("maps, strings and integers always encode").into()
@@ -94,7 +94,7 @@ impl MetaState {
             (1, bytes) => Saved2::from(postcard::from_bytes::<Saved1>(bytes)?).into(),
             (2, bytes) => postcard::from_bytes::<Saved2>(bytes)?.into(),
             (WITHOUT_RULES, bytes) => postcard::from_bytes(bytes)?,
-            (format::RULED | format::ARGON2, bytes) => {
+            (format::RULED | format::ARGON2 | format::WIDER_POLICIES, bytes) => {
                 let (saved, ruled): (Saved, Ruled) = postcard::from_bytes(bytes)?;
                 Saved { ruled, ..saved }
             }

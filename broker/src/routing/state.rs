@@ -250,7 +250,7 @@ impl MetaState {
 
     /// What a node must understand to have this metadata: see [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
-        self.access.level()
+        self.access.level().max(self.policies.level())
     }
 
     /// A hash of the whole state: equal on all replicas at the same applied index. Costs no more with many queues than

@@ -211,8 +211,19 @@ fn who_asks_a_cluster_without_a_majority_is_not_left_waiting() {
 
 #[test]
 fn of_a_single_active_consumer_the_others_are_told_to_wait() {
-    with_cluster(async |cluster| {
-        let arguments = json!({"arguments": {"x-single-active-consumer": true}});
+    others_wait(json!({"x-single-active-consumer": true}), json!({"max-length": 5}));
+}
+
+#[test]
+fn a_policy_can_ask_for_a_single_active_consumer() {
+    others_wait(json!({}), json!({"single-active-consumer": true}));
+}
+
+fn others_wait(declared: serde_json::Value, definition: serde_json::Value) {
+    with_cluster(async move |cluster| {
+        let policy = json!({"pattern": "one", "apply-to": "classic_queues", "definition": definition});
+        assert_eq!(cluster.ask(1, "PUT /api/policies/%2F/order", &policy).await.0, 201);
+        let arguments = json!({"arguments": declared});
         assert_eq!(cluster.ask(1, "PUT /api/queues/%2F/one", &arguments).await.0, 201);
         let mut clients = Vec::new();
         for node in ["n2", "n3"] {

@@ -43,6 +43,7 @@ mod unsent;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use kept::is_consumer_timeout;
+pub(crate) use starvation::consumer_priority;
 use warren::platform::{GroupId, NodeId, Observation};
 
 use crate::{

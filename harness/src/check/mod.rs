@@ -26,13 +26,13 @@ use evidence::{
 use ferret_reports::InvariantResult;
 pub(crate) use liveness::is_consumer_timeout;
 use queues::{
-    confirms, count, delivery, expiry, letters, linearizability, lock, loss, order, ownership, prefetch, ranks,
-    requeue, settles,
+    confirms, count, delivery, expiry, length, letters, linearizability, lock, loss, order, ownership, prefetch, ranks,
+    requeue, settles, temporary,
 };
 use raft::{durability, progress, quorum, replication};
 use serde::{Deserialize, Serialize};
 
-use crate::history::{History, Publishing, QueueRules, Samples};
+use crate::history::{EventKind, History, Publishing, QueueRules, Samples};
 
 /// How often a client was given a lock while another believed to have it.
 pub(crate) fn lock_overlaps(history: &History) -> u64 {
@@ -82,11 +82,14 @@ pub enum Invariant {
     Delay,
     Priority,
     SingleActiveConsumer,
+    MaxLength,
+    ConsumerPriority,
+    TemporaryQueue,
     Liveness,
 }
 
 impl Invariant {
-    pub const ALL: [Self; 27] = [
+    pub const ALL: [Self; 30] = [
         Self::NoConfirmedLoss,
         Self::NoPhantom,
         Self::NoFreshDuplicate,
@@ -113,6 +116,9 @@ impl Invariant {
         Self::Delay,
         Self::Priority,
         Self::SingleActiveConsumer,
+        Self::MaxLength,
+        Self::ConsumerPriority,
+        Self::TemporaryQueue,
         Self::Liveness,
     ];
 
@@ -145,6 +151,9 @@ impl Invariant {
             Self::Delay => "delay",
             Self::Priority => "priority",
             Self::SingleActiveConsumer => "single-active-consumer",
+            Self::MaxLength => "max-length",
+            Self::ConsumerPriority => "consumer-priority",
+            Self::TemporaryQueue => "temporary-queue",
             Self::Liveness => "liveness",
         }
     }
@@ -184,6 +193,9 @@ impl Invariant {
             Self::Ttl => "a message is handed out while it lives, and expires when its time is over",
             Self::Priority => "no message is handed out while one of a higher priority is ready",
             Self::SingleActiveConsumer => "a queue for one active consumer serves no other until that one is gone",
+            Self::MaxLength => "a queue has no more ready messages than its limit, and does not overflow below it",
+            Self::ConsumerPriority => "no consumer is served while one of a higher priority has credit",
+            Self::TemporaryQueue => "a temporary queue serves its subscriber in order, and goes when it should",
             Self::Liveness => "after the last heal everything works again within the bound",
         }
     }
@@ -193,12 +205,16 @@ impl Invariant {
 pub(crate) fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<Invariant> {
     let any = |does: &dyn Fn(&QueueRules) -> bool| history.rules.iter().any(does);
     let publishes = |asks: &dyn Fn(&Publishing) -> bool| history.publishing.iter().any(asks);
+    let happens = |is: fn(&EventKind) -> bool| history.events.iter().any(|event| is(&event.kind));
     let concerns = |invariant: &Invariant| match invariant {
         Invariant::DeadLetter => any(&|rules| rules.dead_letters.is_some()),
         Invariant::Ttl => any(&|rules| rules.ttl_ms.is_some()) || publishes(&|how| how.ttl_ms.is_some()),
         Invariant::Delay => publishes(&|how| how.delay_ms.is_some()),
         Invariant::Priority => any(&|rules| rules.priorities > 0),
         Invariant::SingleActiveConsumer => any(&|rules| rules.single_active),
+        Invariant::MaxLength => any(&|rules| rules.length_max.is_some()),
+        Invariant::ConsumerPriority => happens(|event| matches!(event, EventKind::ConsumerPriority { .. })),
+        Invariant::TemporaryQueue => happens(|event| matches!(event, EventKind::Temporary { .. })),
         _ => true,
     };
     Invariant::ALL.into_iter().filter(|invariant| asked.contains(invariant) || concerns(invariant)).collect()
@@ -302,6 +318,9 @@ fn sentence(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judge
         Invariant::Delay => expiry::delay(ledger),
         Invariant::Priority => ranks::priority(ledger),
         Invariant::SingleActiveConsumer => ranks::single_active_consumer(ledger),
+        Invariant::MaxLength => length::max_length(ledger),
+        Invariant::ConsumerPriority => liveness::consumer_priority(ledger),
+        Invariant::TemporaryQueue => temporary::temporary_queue(ledger, config),
         Invariant::Liveness => liveness::liveness(ledger, config),
     }
 }

@@ -4,6 +4,7 @@
 //! total. Checkers need nothing else.
 
 pub mod recorder;
+pub mod temporary;
 
 use std::time::Duration;
 
@@ -65,6 +66,9 @@ pub struct QueueRules {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<u64>,
     pub refuses: bool,
+    /// What is refused is a dead letter too (`reject-publish-dlx`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub forwards_refused: bool,
     /// A message that was put back more often is given up.
     pub delivery_limit: Option<u32>,
     /// Where messages go that were given up.
@@ -86,6 +90,11 @@ pub struct QueueRules {
 }
 
 impl QueueRules {
+    /// Its `x-overflow`, unless that is the default.
+    pub fn overflow(&self) -> Option<&'static str> {
+        self.refuses.then_some(if self.forwards_refused { "reject-publish-dlx" } else { "reject-publish" })
+    }
+
     /// The queues that may get what was given up.
     pub fn letter_queues(&self) -> impl Iterator<Item = QueueId> {
         self.dead_letters.into_iter().chain(self.letters_also.iter().copied())
@@ -304,6 +313,16 @@ pub enum EventKind {
     SharedPrefetch {
         channel: ChannelId,
         prefetch: u16,
+    },
+    /// All consumers of the channel ask for this priority (`x-priority`), which is not 0.
+    ConsumerPriority {
+        channel: ChannelId,
+        priority: i32,
+    },
+    /// What a subscriber does and sees with its temporary queue. Its channels are in no other event.
+    Temporary {
+        client: ClientId,
+        step: temporary::Step,
     },
 }
 

@@ -149,7 +149,7 @@ impl Recorder {
     fn note(&self, kind: &EventKind) {
         let mut milestones = self.milestones.get();
         match kind {
-            EventKind::Publish { .. } => milestones.published = true,
+            EventKind::Publish { .. } | EventKind::Temporary { .. } => milestones.published = true,
             EventKind::DrainEnded { .. } => milestones.drained = true,
             EventKind::PublishOutcome { .. }
             | EventKind::Deliver { .. }

@@ -26,6 +26,7 @@ use crate::{
         link::{LinkSetup, Route},
         lock::{self, LockerPlan},
         publisher::{self, PublisherPlan},
+        subscriber::{self, SubscriberPlan},
     },
 };
 
@@ -55,6 +56,9 @@ pub fn names(scenario: &Scenario) -> (History, Vec<ClientRole>) {
     }
     for lockers in &scenario.lockers {
         group(&lockers.name, lockers.count, "locker");
+    }
+    for subscribers in &scenario.subscribers {
+        group(&subscribers.name, subscribers.count, "subscriber");
     }
     let locks = scenario.locks();
     for queue in &locks {
@@ -218,6 +222,7 @@ pub fn add_clients<V: Venue>(
             cast.add(&group.name, move |platform, floor| lock::run(platform, plan.clone(), floor));
         }
     }
+    cast.add_subscribers();
     for queue in scenario.locks() {
         let role = cast.role(queue, Placement::Spread, 0, true, 0);
         cast.add("seeder", move |platform, floor| lock::seed(platform, role.clone(), floor));
@@ -280,6 +285,25 @@ impl<V: Venue> Cast<'_, V> {
     /// Whether the queue gives messages up to another one, which must be there by then.
     fn sends_letters(&self, queue: usize) -> bool {
         self.scenario.queues[queue].rules.letter_queues().next().is_some()
+    }
+
+    fn add_subscribers(&mut self) {
+        for group in &self.scenario.subscribers {
+            for member in 0..group.count {
+                // The first queue only lends its name to theirs.
+                let mut role = self.role(0, group.node, member, true, 0);
+                (role.setup.declare, role.setup.tells_attached) = (false, true);
+                let plan = SubscriberPlan {
+                    role,
+                    awaits_load: !self.scenario.publishers.is_empty() || !self.scenario.lockers.is_empty(),
+                    kinds: group.kinds.clone(),
+                    stay: group.stay,
+                    interval: interval(group.rate),
+                    number_last: Rc::default(),
+                };
+                self.add(&group.name, move |platform, floor| subscriber::run(platform, plan.clone(), floor));
+            }
+        }
     }
 
     /// Those who change queues and bindings, and the one who makes them at the start.

@@ -191,7 +191,7 @@ fn judge(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played) -
     record.sometimes.retain(|result| result.count > 0 || result.required || !played.from_outside);
     (record.verdict, record.reasons) =
         verdict::verdict(&scenario.expect, &record.invariants, &record.faults, &record.thresholds);
-    if record.messages.published == 0 {
+    if record.messages.published == 0 && !history.has_temporary_messages() {
         record.verdict = record.verdict.max(Verdict::Vacuous);
         record.reasons.push("nothing was published: there was nothing to lose".into());
     }

@@ -103,6 +103,7 @@ impl Checker<'_> {
         let lockers = file.lockers.iter().map(|table| self.lockers(&table.value, &queue_names, roles)).collect();
         let admins =
             file.admins.iter().map(|table| self.admins(&table.value, &queue_names, &exchanges, roles)).collect();
+        let subscribers = file.subscribers.iter().map(|table| self.subscribers(&table.value, roles)).collect();
         self.locks_are_alone(&file);
         let clients = self.client_names(&file);
         let mut steps = Steps {
@@ -144,6 +145,7 @@ impl Checker<'_> {
             consumers,
             getters,
             lockers,
+            subscribers,
             admins,
             steps,
             swarm,
@@ -343,11 +345,12 @@ impl Checker<'_> {
         let consumers = file.consumers.iter().map(|table| &table.value.name);
         let getters = file.getters.iter().map(|table| &table.value.name);
         let lockers = file.lockers.iter().map(|table| &table.value.name);
+        let subscribers = file.subscribers.iter().map(|table| &table.value.name);
         let admins = file.admins.iter().map(|table| &table.value.name);
         let mut seen = BTreeMap::new();
         let mut names = Vec::new();
         let mut clients = 0;
-        for field in publishers.chain(consumers).chain(getters).chain(lockers).chain(admins) {
+        for field in publishers.chain(consumers).chain(getters).chain(lockers).chain(subscribers).chain(admins) {
             clients += 1;
             self.unique(&mut seen, field, "group of clients");
             names.extend(field.0.as_ref().map(|at| at.value.clone()));

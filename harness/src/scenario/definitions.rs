@@ -33,8 +33,18 @@ const KEY: &str = "definitions";
 const DONE: &str = "defined-by";
 
 /// The tables in which clients and steps name queues and exchanges.
-const NAMING: [&str; 9] =
-    ["queues", "exchanges", "publishers", "consumers", "getters", "lockers", "admins", "timeline", "swarm"];
+const NAMING: [&str; 10] = [
+    "queues",
+    "exchanges",
+    "publishers",
+    "consumers",
+    "getters",
+    "lockers",
+    "subscribers",
+    "admins",
+    "timeline",
+    "swarm",
+];
 
 /// What a scenario says that its definitions depend on.
 struct Setting {

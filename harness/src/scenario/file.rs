@@ -12,6 +12,7 @@ use serde::Deserialize;
 use super::{
     Metric,
     step_table::StepTable,
+    subscribers::SubscribersTable,
     values::{At, DurationRangeText, DurationText, Field, Name, SizeRangeText, SizeText, TargetText, names},
 };
 
@@ -41,6 +42,7 @@ pub(super) struct File {
     pub(super) consumers: Vec<At<ConsumersTable>>,
     pub(super) getters: Vec<At<GettersTable>>,
     pub(super) lockers: Vec<At<LockersTable>>,
+    pub(super) subscribers: Vec<At<SubscribersTable>>,
     pub(super) admins: Vec<At<AdminsTable>>,
     pub(super) timeline: TimelineTable,
     /// Faults that each seed draws for itself, besides the timeline's own.
@@ -189,8 +191,8 @@ pub(super) struct QueueTable {
     pub(super) max_length: Field<u64>,
     /// How many bytes of messages may be ready (`x-max-length-bytes`). Default: no limit.
     pub(super) max_length_bytes: Field<SizeText>,
-    /// What becomes of a message too many (`x-overflow`): the oldest one is given up, or the new one refused. Default
-    /// drop-head.
+    /// What becomes of a message too many (`x-overflow`): the oldest one is given up, or the new one refused, or
+    /// refused and dead-lettered. Default drop-head.
     pub(super) overflow: Field<Name<names::OverflowName>>,
     /// How often a message may be put back until it is given up (`x-delivery-limit`). Default: no limit.
     #[schemars(range(min = 0, max = 1_000_000))]
@@ -352,6 +354,9 @@ pub(super) struct ConsumersTable {
     /// Further queues that each channel consumes from. `prefetch` is then one limit for all of them together
     /// (`basic.qos` with `global`), as workers of Celery have it. Default: none.
     pub(super) also: Vec<At<String>>,
+    /// While they have credit, no consumer of a lower priority is served (`x-priority`). Default 0.
+    #[schemars(range(min = -1000, max = 1000))]
+    pub(super) priority: Field<i32>,
     /// How many deliveries are acked at once (`multiple`). Default 1.
     #[schemars(range(min = 1, max = 65_535))]
     pub(super) ack_every: Field<u32>,

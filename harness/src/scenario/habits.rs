@@ -30,6 +30,7 @@ impl Checker<'_> {
         }
         Habits {
             ack_every,
+            priority: table.priority.or(0),
             forward,
             cancel_every: self.every(&table.cancel_every),
             leave_every: self.every(&table.leave_every),
@@ -64,7 +65,10 @@ impl Checker<'_> {
 
 impl Scenario {
     pub(super) fn write_habits(&self, out: &mut String, habits: &Habits) {
-        let Habits { ack_every, forward, cancel_every, leave_every, leave } = habits;
+        let Habits { ack_every, forward, cancel_every, leave_every, leave, priority } = habits;
+        if *priority != 0 {
+            let _ = writeln!(out, "priority = {priority}");
+        }
         if *ack_every != 1 {
             let _ = writeln!(out, "ack-every = {ack_every}");
         }

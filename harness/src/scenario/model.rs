@@ -36,6 +36,7 @@ pub struct Scenario {
     pub consumers: Vec<Consumers>,
     pub getters: Vec<Getters>,
     pub lockers: Vec<Lockers>,
+    pub subscribers: Vec<super::Subscribers>,
     pub admins: Vec<Admins>,
     /// In the order of the file, which need not be that of time: see [`Scenario::draw`].
     pub steps: Vec<Step>,
@@ -326,11 +327,13 @@ pub struct Habits {
     /// They end their connection so often, and come again.
     pub leave_every: Option<Spread<Duration>>,
     pub leave: Leave,
+    /// Their `x-priority`.
+    pub priority: i32,
 }
 
 impl Default for Habits {
     fn default() -> Self {
-        Self { ack_every: 1, forward: None, cancel_every: None, leave_every: None, leave: Leave::Close }
+        Self { ack_every: 1, forward: None, cancel_every: None, leave_every: None, leave: Leave::Close, priority: 0 }
     }
 }
 

@@ -60,6 +60,13 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
             }
             Invariant::Priority => publishes && rules(&|rules| rules.priorities > 0),
             Invariant::SingleActiveConsumer => publishes && rules(&|rules| rules.single_active),
+            Invariant::MaxLength => rules(&|rules| rules.length_max.is_some()),
+            Invariant::ConsumerPriority => scenario.consumers.iter().any(|group| {
+                group.habits.priority != 0
+                    && used.contains(&group.queue)
+                    && !scenario.queues[group.queue].rules.single_active
+            }),
+            Invariant::TemporaryQueue => !scenario.subscribers.is_empty(),
             Invariant::ReplicaAgreement | Invariant::LogMatching => replicas,
             Invariant::Durability => restarts,
             Invariant::OneLeaderPerTerm

@@ -24,7 +24,8 @@ impl Checker<'_> {
             ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
             length_max: table.max_length.0.as_ref().map(|at| at.value),
             bytes_max,
-            refuses: table.overflow.0.as_ref().is_some_and(|at| at.value.text == "reject-publish"),
+            refuses: table.overflow.0.as_ref().is_some_and(|at| at.value.text != "drop-head"),
+            forwards_refused: table.overflow.0.as_ref().is_some_and(|at| at.value.text == "reject-publish-dlx"),
             delivery_limit: table.delivery_limit.0.as_ref().map(|at| at.value),
             dead_letters: None,
             letter_exchange: table.dead_letter_exchange.0.as_ref().map(|at| at.value.clone()),
@@ -71,7 +72,8 @@ impl Scenario {
             ttl_ms,
             length_max,
             bytes_max,
-            refuses,
+            refuses: _,
+            forwards_refused: _,
             delivery_limit,
             dead_letters,
             letter_exchange,
@@ -89,7 +91,7 @@ impl Scenario {
         line("ttl", ttl_ms.map(|ttl| format!("\"{}\"", super::write::length(Duration::from_millis(ttl)))));
         line("max-length", length_max.map(|most| most.to_string()));
         line("max-length-bytes", bytes_max.map(|most| format!("\"{most}B\"")));
-        line("overflow", refuses.then(|| "\"reject-publish\"".to_owned()));
+        line("overflow", rules.overflow().map(super::write::quoted));
         line("delivery-limit", delivery_limit.map(|limit| limit.to_string()));
         let to = dead_letters.filter(|_| letter_exchange.is_none());
         line("dead-letters", to.map(|to| super::write::quoted(&self.queues[to.0 as usize].name)));

@@ -226,6 +226,7 @@ pub(crate) mod names {
         super::{ChannelEnd, ClientKind, ExchangeKind, Leave, PANIC, QueueKind, Request, SwarmKind},
         Invariant, Names, Sometimes,
     };
+    use crate::history::temporary;
 
     macro_rules! names {
         ($($type:ident, $what:literal, $all:expr;)+) => {
@@ -247,13 +248,14 @@ pub(crate) mod names {
         SabotageName, "planted bug", Sabotage::ALL.into_iter().map(Sabotage::name).collect();
         ClientName, "client", ClientKind::ALL.into_iter().map(ClientKind::name).collect();
         QueueTypeName, "queue type", QueueKind::ALL.into_iter().map(QueueKind::name).collect();
-        OverflowName, "overflow", vec!["drop-head", "reject-publish"];
+        OverflowName, "overflow", vec!["drop-head", "reject-publish", "reject-publish-dlx"];
         ExchangeTypeName, "exchange type", ExchangeKind::ALL.into_iter().map(ExchangeKind::name).collect();
         MatchName, "way to match headers", vec!["all", "any"];
         LeaveName, "way to leave", Leave::ALL.into_iter().map(Leave::name).collect();
         RequestName, "request", Request::ALL.into_iter().map(Request::name).collect();
         AckName, "ack mode", vec!["manual", "auto"];
         TakeName, "way to take a lock", vec!["get", "consume"];
+        TemporaryName, "kind of temporary queue", temporary::Kind::ALL.map(temporary::Kind::name).to_vec();
         StallName, "kind of stall", vec!["sync", "all"];
         HealName, "thing to heal", vec!["all"];
         RingName, "ring", vec!["all"];

@@ -318,9 +318,10 @@ impl Scenario {
             line(out, "hold", times(group.hold));
             self.write_placement(out, group.node);
         }
+        self.write_subscribers(out);
     }
 
-    fn write_placement(&self, out: &mut String, node: Placement) {
+    pub(super) fn write_placement(&self, out: &mut String, node: Placement) {
         if let Placement::At(target) = node {
             line(out, "node", self.target(&target));
         }
@@ -347,7 +348,7 @@ impl Scenario {
     }
 }
 
-fn line(out: &mut String, key: &str, value: impl std::fmt::Display) {
+pub(super) fn line(out: &mut String, key: &str, value: impl std::fmt::Display) {
     let _ = writeln!(out, "{key} = {value}");
 }
 
@@ -356,7 +357,7 @@ pub(super) fn quoted(text: &str) -> String {
     toml::Value::String(text.replace(['\n', '\r'], " ")).to_string()
 }
 
-fn list<T: AsRef<str>>(items: &[T]) -> String {
+pub(super) fn list<T: AsRef<str>>(items: &[T]) -> String {
     format!("[{}]", items.iter().map(|item| quoted(item.as_ref())).collect::<Vec<_>>().join(", "))
 }
 

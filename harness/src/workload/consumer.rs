@@ -149,6 +149,11 @@ impl<P: Platform> Consumer<P> {
 
     /// Consumes over one channel until it is lost, left or all is done; tells why it ended.
     async fn consume(mut self, link: &mut Link, unplug: &impl Fn()) -> String {
+        let priority = self.plan.habits.priority;
+        if priority != 0 {
+            self.floor.recorder.record(EventKind::ConsumerPriority { channel: self.channel, priority });
+            link.set_consumer_priority(priority);
+        }
         let (platform, plan, floor) = (self.platform.clone(), Rc::clone(&self.plan), Rc::clone(&self.floor));
         let channel = self.channel;
         let role = &plan.role;

@@ -22,12 +22,12 @@ pub fn arguments(rules: &QueueRules, queues: &[String]) -> FieldTable {
     table
 }
 
-/// What only a declaration can say.
+/// What only a declaration can say to RabbitMQ.
 pub(super) const DECLARED_ONLY: [&str; 2] = ["x-max-priority", "x-single-active-consumer"];
 
 /// All rules by the names of their arguments.
 pub(super) fn words(rules: &QueueRules, queues: &[String]) -> impl Iterator<Item = (&'static str, AMQPValue)> {
-    let QueueRules { ttl_ms, length_max, bytes_max, refuses, delivery_limit, priorities, single_active, .. } = rules;
+    let QueueRules { ttl_ms, length_max, bytes_max, delivery_limit, priorities, single_active, .. } = rules;
     let number = |number: u64| AMQPValue::LongLongInt(number.cast_signed());
     let text = |text: &str| AMQPValue::LongString(text.into());
     let to = rules.dead_letters.and_then(|to| queues.get(to.0 as usize));
@@ -39,7 +39,7 @@ pub(super) fn words(rules: &QueueRules, queues: &[String]) -> impl Iterator<Item
         ("x-message-ttl", ttl_ms.map(number)),
         ("x-max-length", length_max.map(number)),
         ("x-max-length-bytes", bytes_max.map(number)),
-        ("x-overflow", refuses.then(|| text("reject-publish"))),
+        ("x-overflow", rules.overflow().map(text)),
         ("x-delivery-limit", delivery_limit.map(|limit| number(limit.into()))),
         ("x-dead-letter-exchange", exchange.map(text)),
         ("x-dead-letter-routing-key", key.map(text)),

@@ -81,6 +81,8 @@ pub enum LinkEvent {
     Cancelled(usize),
     /// A change that was asked for is done.
     Changed,
+    /// The queue of [`NativeLink::declare`] is there, with this name.
+    Declared(String),
     /// It was refused, for this reason, and the channel is gone; the connection is there, for [`Link::reopen`].
     Refused(String),
 }
@@ -126,6 +128,17 @@ impl Link {
         match self {
             Self::Native(link) => link.publish(route, properties, &body),
             Self::Lapin(link) => link.publish(route.clone(), properties, body),
+        }
+    }
+
+    /// Consumers that start from now on ask for this priority.
+    ///
+    /// # Panics
+    /// For lapin: whoever has a priority uses the native client.
+    pub fn set_consumer_priority(&mut self, priority: i32) {
+        match self {
+            Self::Native(link) => link.set_consumer_priority(priority),
+            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Clients under load: publishers, consumers, getters, lockers, and the final drain.
+//! Clients under load: publishers, consumers, getters, lockers, subscribers, and the final drain.
 //!
 //! Each client is a machine of the simulation with one AMQP connection, and one channel unless the scenario asks for
 //! more. It records what it does and sees, honestly: an outcome that it cannot know is recorded as unknown.
@@ -17,6 +17,7 @@ pub mod lock;
 pub mod native;
 pub mod policies;
 pub mod publisher;
+pub mod subscriber;
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 

@@ -135,6 +135,11 @@ fn one_consumer_is_served_until_it_goes_and_one_that_wants_to_be_alone_is() {
     assert_eq!(served(queue.run(1, vec![publish(None, 0), publish(None, 0)])), [1], "the other one waits");
     assert_eq!(served(queue.run(1, vec![Operation::Cancel { channel: 1, consumer: 1 }])), [2]);
 
+    queue.run(1, vec![attach(3, None), rule(&Rules::default())]);
+    assert_eq!(served(queue.run(1, vec![publish(None, 0), publish(None, 0)])), [2, 3], "a policy has ended it");
+    queue.run(1, vec![rule(&Rules { single_active: true, ..Rules::default() })]);
+    assert_eq!(served(queue.run(1, vec![publish(None, 0), publish(None, 0)])), [2, 2]);
+
     let alone =
         |consumer| Operation::AttachAlone { channel: 1, consumer, prefetch: None, acks: Acks::Manual, priority: 0 };
     let mut queue = Bench::new(Rules::default());
@@ -264,10 +269,7 @@ proptest! {
         let mut expiries: BTreeMap<u64, u64> = BTreeMap::new();
         for (step, (passed, mut operation, snapshot)) in steps.into_iter().enumerate() {
             if let Some((_, policy)) = policies.iter().find(|(at, _)| *at == step) {
-                // What only a declaration can say stays.
-                operation = rule(&Rules {
-                    priority_max: rules.priority_max, single_active: rules.single_active, ..policy.clone()
-                });
+                operation = rule(policy);
             }
             now += passed;
             let before = queue.state.number_last();

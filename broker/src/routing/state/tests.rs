@@ -229,13 +229,16 @@ fn a_queue_begins_under_the_policies_of_its_time_and_a_snapshot_knows_them() {
     for state in [&state, &restored] {
         let first = |name| state.first_spec(state.queue(name).expect("it is there")).arguments;
         assert_eq!((first("a").get("x-message-ttl"), first("b").len()), (Some(&Value::Integer(5)), 0));
-        assert_eq!(state.policies().arguments(ROOT, "b").get("x-message-ttl"), Some(&Value::Integer(9)));
+        assert_eq!(
+            state.policies().meant_for(ROOT, "b", &Arguments::new()).get("x-message-ttl"),
+            Some(&Value::Integer(9))
+        );
     }
     assert_eq!(restored.state_hash(), state.state_hash());
     let hash = state.state_hash();
     state.apply(&command(5, vec![MetaOperation::SetPolicy { key: policy_key("short"), policy: None }]));
     assert_ne!(state.state_hash(), hash);
-    assert_eq!(state.policies().arguments(ROOT, "b").len(), 0);
+    assert_eq!(state.policies().meant_for(ROOT, "b", &Arguments::new()).len(), 0);
 }
 
 /// Nodes of several versions apply the same log. What a policy may say was stricter in some of them, so only whoever
@@ -245,7 +248,21 @@ fn a_policy_that_is_in_the_log_counts_whatever_this_version_would_refuse() {
     let beyond = [("message-ttl", Value::Integer(i64::from(u32::MAX) + 1))];
     let (state, outcomes) = applied(vec![set_policy("long", "", &beyond)]);
     assert_eq!(outcomes, [MetaOutcome::Done]);
-    assert_eq!(state.policies().arguments(ROOT, "q").get("x-message-ttl"), Some(&beyond[0].1));
+    assert_eq!(state.policies().meant_for(ROOT, "q", &Arguments::new()).get("x-message-ttl"), Some(&beyond[0].1));
+}
+
+#[test]
+fn a_policy_that_older_nodes_would_not_follow_has_a_level_and_a_format_of_its_own() {
+    for (name, level, format) in [("max-length", 0, format::RULED), ("max-priority", 5, format::WIDER_POLICIES)] {
+        let definition = Arguments::from([(name.to_owned(), Value::Integer(3))]);
+        let policy = Some(Policy { pattern: String::new(), applies_to: AppliesTo::All, priority: 0, definition });
+        let key = PolicyKey { operator: false, vhost: ROOT.into(), name: "all".into() };
+        let operation = MetaOperation::SetPolicy { key, policy };
+        assert_eq!(operation.level(), level);
+        let snapshot = applied(vec![operation]).0.snapshot();
+        let restored = MetaState::restore(&snapshot).expect("its own snapshot");
+        assert_eq!((restored.level(), format::version(&snapshot).0), (level, format));
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ static NONE: QueueRules = QueueRules {
     length_max: None,
     bytes_max: None,
     refuses: false,
+    forwards_refused: false,
     delivery_limit: None,
     dead_letters: None,
     letter_exchange: None,
@@ -81,10 +82,15 @@ impl Ledger<'_> {
     }
 
     /// How the way of a message that nobody has seen may have ended; `expires`: its publisher let it live for a while.
-    pub(crate) fn end_unseen(&self, queue: QueueId, expires: bool) -> End {
+    /// If it is `forwarded`, as a dead letter or after a delay, no nack says that a full queue has passed it on.
+    pub(crate) fn end_unseen(&self, queue: QueueId, expires: bool, forwarded: bool) -> End {
+        let passes_on = |at: QueueId| {
+            let rules = self.rules(at);
+            (forwarded || at != queue) && rules.forwards_refused && rules.letter_queues().next().is_some()
+        };
         let mut seen = vec![queue];
         let mut last = queue;
-        while self.rules(last).drop_unseen() || expires && last == queue && seen.len() == 1 {
+        while self.rules(last).drop_unseen() || passes_on(last) || expires && last == queue && seen.len() == 1 {
             match self.rules(last).dead_letters {
                 None if !self.rules(last).letters_also.is_empty() => return End::Elsewhere,
                 None if last == queue => return End::Here,

@@ -5,6 +5,7 @@ pub(crate) mod ledger;
 pub(crate) mod letters;
 pub(crate) mod pairing;
 pub(crate) mod parties;
+pub(crate) mod priorities;
 pub(crate) mod tape;
 pub(crate) mod topology;
 pub(crate) mod unseen;

@@ -6,7 +6,7 @@ use warren::platform::{NodeId, Observation};
 
 use crate::{
     check::evidence::ledger::{Ledger, Position},
-    history::{ChannelId, ClientId, EventKind, Victim},
+    history::{ChannelId, ClientId, EventKind, Victim, temporary::Step},
 };
 
 /// Whether who may have been harmed is one of `parties`. Where either is not known, it may be.
@@ -51,6 +51,7 @@ impl Ledger<'_> {
             | EventKind::GetReply { channel, .. }
             | EventKind::Settle { channel, .. } => add_channel(channel),
             EventKind::PublishOutcome { message, .. } => drop(parties.insert(Victim::Client(message.publisher))),
+            EventKind::Temporary { step: Step::Began { other, .. }, .. } => drop(parties.insert(Victim::Node(*other))),
             EventKind::NodeUp { node }
             | EventKind::NodeDown { node, .. }
             | EventKind::SyncedDataLost { node }

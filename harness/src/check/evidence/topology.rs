@@ -301,7 +301,7 @@ pub(crate) fn fate(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) 
     if !put_for_certain(ledger, attempt, confirmed) {
         return Fate::Dropped;
     }
-    match ledger.end_unseen(attempt.queue, attempt.ttl.is_some()) {
+    match ledger.end_unseen(attempt.queue, attempt.ttl.is_some(), attempt.delay.is_some()) {
         End::Delivered => {}
         End::Here => return Fate::Taken,
         End::Elsewhere => return Fate::Dropped,

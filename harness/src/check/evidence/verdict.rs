@@ -190,6 +190,10 @@ impl Ledger<'_> {
                 let what = format!("subscribed to {queue} on channel {}, prefetch {prefetch}{acks}", channel.0);
                 (self.client(*channel), what)
             }
+            EventKind::ConsumerPriority { channel, priority } => {
+                (self.client(*channel), format!("consumes with priority {priority} on channel {}", channel.0))
+            }
+            EventKind::Temporary { client, step } => (self.client_index(client.0), step.to_string()),
             EventKind::SharedPrefetch { channel, prefetch } => {
                 let what = format!("asked for a prefetch of {prefetch} for all consumers on channel {}", channel.0);
                 (self.client(*channel), what)
@@ -468,7 +472,7 @@ impl Ledger<'_> {
         }
     }
 
-    fn client_index(&self, client: u32) -> String {
+    pub(crate) fn client_index(&self, client: u32) -> String {
         self.history.clients.get(client as usize).cloned().unwrap_or_else(|| format!("client {client}"))
     }
 

@@ -3,7 +3,7 @@
 //!
 //! A queue serves within the entry that makes it possible, so the first half is a matter of the log, not of time:
 //! after each entry, no message is ready while a consumer may take one. And consumers with credit take turns: nobody is
-//! served twice while another waits.
+//! served twice while another of the same priority waits. `consumer-priority` is judged here too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +11,9 @@ use warren::platform::{GroupId, NodeId, Observation};
 
 use crate::check::evidence::{
     ledger::{Ledger, Position},
+    priorities::Priorities,
     tape::Fact,
-    verdict::Witness,
+    verdict::{Judgement, Witness},
 };
 
 /// A consumer, by its node, its channel and its number.
@@ -28,6 +29,8 @@ pub(crate) struct Holder {
 }
 
 struct Consumer {
+    /// `None`: not known.
+    priority: Option<i32>,
     prefetch: Option<u32>,
     held: u32,
     attached: Position,
@@ -52,8 +55,8 @@ struct Mirror {
     ready: BTreeSet<u64>,
     held: BTreeMap<u64, Holder>,
     consumers: BTreeMap<Key, Consumer>,
-    /// Those with credit, by the turn since which they wait.
-    hungry: BTreeSet<(u64, Key)>,
+    /// Those with credit, by priority and the turn since which they wait.
+    hungry: BTreeSet<(Option<i32>, u64, Key)>,
     /// Counts what consumers were given.
     turn: u64,
     unfair: Option<Unfair>,
@@ -71,13 +74,14 @@ pub(crate) struct Mirrored {
 }
 
 pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
+    let priorities = Priorities::new(ledger);
     let mut mirrored = Mirrored { checked: 0, starved: None, held: BTreeMap::new(), attached: BTreeMap::new() };
     for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole) {
         let mut mirror = Mirror::default();
         // Where one consumer is served at a time, the others wait for that one's end.
         let in_turn = !ledger.rules_of(group).single_active;
         for fact in &tape.facts {
-            mirror.take(fact);
+            mirror.take(fact, &priorities);
             if let Observation::Applied { .. } = fact.what
                 && in_turn
             {
@@ -98,8 +102,40 @@ pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
     mirrored
 }
 
+pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
+    const UNIT: &str = "messages handed to consumers";
+    let (priorities, mut checked) = (Priorities::new(ledger), 0);
+    let queues = ledger.tape().queues.iter();
+    for (&group, tape) in queues.filter(|(group, tape)| tape.whole && !ledger.rules_of(**group).single_active) {
+        let mut mirror = Mirror::default();
+        for fact in &tape.facts {
+            if let Observation::Assigned { message, owner, channel, consumer: Some(_), .. } = *fact.what
+                && let Some(served) = priorities.of(owner, channel)
+            {
+                checked += 1;
+                if let Some(&(Some(higher), _, other)) = mirror.hungry.last()
+                    && higher > served
+                {
+                    let sentence = format!(
+                        "{} gave message {message} at {} to a consumer of priority {served} on {owner}, while one of \
+                         priority {higher} on {} had credit",
+                        ledger.group(group),
+                        ledger.clock(fact.at),
+                        other.0
+                    );
+                    let attached = mirror.consumers.get(&other).map(|consumer| consumer.attached);
+                    let events = attached.into_iter().chain([fact.at]).collect();
+                    return Judgement::violated(checked, UNIT, Witness { sentence, events });
+                }
+            }
+            mirror.take(fact, &priorities);
+        }
+    }
+    Judgement::holds(checked, UNIT)
+}
+
 impl Mirror {
-    fn take(&mut self, fact: &Fact<'_>) {
+    fn take(&mut self, fact: &Fact<'_>, priorities: &Priorities) {
         let since = fact.at;
         match *fact.what {
             Observation::Enqueued { last, .. } => {
@@ -112,7 +148,8 @@ impl Mirror {
                 };
                 let held = self.held.values().filter(through).count();
                 let held = u32::try_from(held).unwrap_or(u32::MAX);
-                let new = Consumer { prefetch, held, attached: since, waits: None, served: None };
+                let priority = priorities.of(owner, channel);
+                let new = Consumer { priority, prefetch, held, attached: since, waits: None, served: None };
                 self.consumers.insert((owner, channel, consumer), new);
                 self.update((owner, channel, consumer), 0);
             }
@@ -123,8 +160,8 @@ impl Mirror {
             }
             Observation::ConsumerDetached { owner, channel, consumer, .. } => {
                 let gone = self.consumers.remove(&(owner, channel, consumer));
-                if let Some(waits) = gone.and_then(|consumer| consumer.waits) {
-                    self.hungry.remove(&(waits, (owner, channel, consumer)));
+                if let Some(Consumer { priority, waits: Some(waits), .. }) = gone {
+                    self.hungry.remove(&(priority, waits, (owner, channel, consumer)));
                 }
             }
             Observation::Assigned { message, owner, channel, consumer, .. } => {
@@ -162,10 +199,13 @@ impl Mirror {
         let Some(consumer) = self.consumers.get_mut(&key) else { return };
         let before = consumer.served.replace(self.turn);
         if let Some(waits) = consumer.waits.take() {
-            self.hungry.remove(&(waits, key));
+            self.hungry.remove(&(consumer.priority, waits, key));
         }
-        let longest = self.hungry.first().copied();
-        if let Some((_, passed_over)) = longest.filter(|(waits, _)| before.is_some_and(|before| *waits < before)) {
+        if let Some(&(priority @ Some(_), waits, passed_over)) =
+            self.hungry.range((consumer.priority, 0, (NodeId(0), 0, 0))..).next()
+            && priority == consumer.priority
+            && before.is_some_and(|before| waits < before)
+        {
             self.unfair.get_or_insert(Unfair { favoured: key, passed_over, message, at });
         }
     }
@@ -177,11 +217,11 @@ impl Mirror {
         match consumer.waits {
             None if has_credit => {
                 consumer.waits = Some(self.turn);
-                self.hungry.insert((self.turn, key));
+                self.hungry.insert((consumer.priority, self.turn, key));
             }
             Some(waits) if !has_credit => {
                 consumer.waits = None;
-                self.hungry.remove(&(waits, key));
+                self.hungry.remove(&(consumer.priority, waits, key));
             }
             _ => {}
         }
@@ -202,7 +242,7 @@ impl Mirror {
     }
 
     fn starved(&self, ledger: &Ledger<'_>, group: GroupId, at: Position) -> Option<Witness> {
-        let (message, (_, key)) = (self.ready.first()?, self.hungry.first()?);
+        let (message, (.., key)) = (self.ready.first()?, self.hungry.first()?);
         let (node, channel, _) = key;
         let consumer = &self.consumers[key];
         let limit = consumer.prefetch.map_or("no limit".to_owned(), |prefetch| format!("a prefetch of {prefetch}"));

@@ -24,7 +24,7 @@ use crate::{
         },
         queues::loss::drained,
     },
-    history::{EventKind, MessageId, QueueId},
+    history::{EventKind, MessageId, PublishOutcome, QueueId},
 };
 
 const UNIT: &str = "dead letters";
@@ -46,8 +46,9 @@ struct Death {
 
 pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let deaths = deaths(ledger);
-    let (mut checked, witness) = told_truly(ledger, &deaths);
-    if let Some(witness) = witness {
+    let ((told, untrue), (refused, lost)) = (told_truly(ledger, &deaths), refused(ledger));
+    let mut checked = told + refused;
+    if let Some(witness) = untrue.or(lost) {
         return Judgement::violated(checked, UNIT, witness);
     }
     let numbered = ledger.numbered();
@@ -115,6 +116,34 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     Judgement::violated(checked, UNIT, Witness { sentence, events: vec![death.at, last_round] }).cases(missing.len())
 }
 
+/// With `reject-publish-dlx` a nacked message is seen all the same: as a dead letter, or in its queue if that took it
+/// and the nack had another reason.
+fn refused(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+    let forwards = |queue: &QueueId| {
+        let rules = ledger.rules(*queue);
+        rules.forwards_refused
+            && rules.dead_letters.is_some_and(|to| keeps(ledger, to))
+            && !may_be_emptied(ledger, *queue)
+    };
+    let queues: BTreeSet<QueueId> = (0..).map(QueueId).take(ledger.history.rules.len()).filter(forwards).collect();
+    let Some(last_round) = ledger.drain_round.filter(|_| drained(ledger).is_ok()) else { return (0, None) };
+    let mut checked = 0;
+    for attempt in ledger.attempts.iter().filter(|it| queues.contains(&it.queue) && it.alone && !it.letter) {
+        let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { continue };
+        checked += 1;
+        if attempt.sightings.is_empty() && !ledger.came_dead(attempt) && nacked < last_round {
+            let sentence = format!(
+                "{} refused {} at {}; it never came where dead letters go, although the queue has reject-publish-dlx",
+                ledger.queue(attempt.queue),
+                ledger.message(attempt.id),
+                ledger.clock(nacked)
+            );
+            return (checked, Some(Witness { sentence, events: vec![attempt.published, nacked, last_round] }));
+        }
+    }
+    (checked, None)
+}
+
 /// Each once, in order of time.
 fn deaths(ledger: &Ledger<'_>) -> Vec<Death> {
     let mut deaths = Vec::new();
@@ -179,7 +208,7 @@ fn circle(ledger: &Ledger<'_>, group: GroupId) -> Option<Circle> {
 
 /// Whether what comes to the queue as a dead letter must be seen there.
 fn keeps(ledger: &Ledger<'_>, queue: QueueId) -> bool {
-    ledger.end_unseen(queue, false) == End::Delivered
+    ledger.end_unseen(queue, false, true) == End::Delivered
         && !reached_from(ledger.history, &[queue]).contains(&queue)
         && !may_be_emptied(ledger, queue)
 }

@@ -34,6 +34,9 @@ impl Invariant {
             Self::Delay => "a message came before its time",
             Self::Priority => "a message was served before one of a higher priority",
             Self::SingleActiveConsumer => "two consumers were active at once",
+            Self::MaxLength => "a queue did not keep its length limit",
+            Self::ConsumerPriority => "a consumer was served before one of a higher priority",
+            Self::TemporaryQueue => "a temporary queue failed its subscriber",
             Self::Liveness => "the cluster did not work although it could",
         };
         what.to_owned()

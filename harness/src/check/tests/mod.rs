@@ -19,6 +19,7 @@ mod rules;
 mod settles;
 mod stalled;
 mod standstill;
+mod temporary;
 mod topology;
 mod unheeded;
 

@@ -276,3 +276,51 @@ fn a_message_that_its_publisher_lets_expire_is_not_handed_out_afterwards_and_may
     put().drained().accepted(NoConfirmedLoss);
     story().put(m(1)).drained().rejected(NoConfirmedLoss, "was confirmed");
 }
+
+#[test]
+fn a_queue_is_as_long_as_its_limit_allows_and_no_longer() {
+    let told = |refuses, entries: &[&[Observation]]| {
+        let rules = QueueRules { length_max: Some(2), refuses, ..QueueRules::default() };
+        told_by(with(rules, story()).tell(N1, opened()), N1, entries)
+    };
+    told(false, &[&[enqueued(3), given_up(1, Reason::Length)]]).accepted(MaxLength);
+    told(false, &[&[enqueued(2), given_up(1, Reason::Length)]]).rejected(MaxLength, "overflowed with a length of 2");
+    told(true, &[&[enqueued(3)]]).rejected(MaxLength, "had 3 ready messages");
+    let (full, back) = ([enqueued(3), assigned(1, 7, None, 0)], [Observation::Requeued { group: GROUP, message: 1 }]);
+    told(true, &[&full, &back]).accepted(MaxLength);
+    told(false, &[&full, &back]).rejected(MaxLength, "had 3 ready messages");
+}
+
+#[test]
+fn what_a_full_queue_refuses_is_a_dead_letter_if_it_was_declared_so() {
+    let nacked = || {
+        let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused: true, ..letters() };
+        let outcome = EventKind::PublishOutcome { message: m(1), outcome: PublishOutcome::Nacked };
+        with(rules, story()).publish(m(1)).event(outcome)
+    };
+    nacked().last_round().drained().rejected(DeadLetter, "reject-publish-dlx");
+    nacked().came_dead(CON, m(1), Reason::Length).last_round().drained().accepted(DeadLetter);
+}
+
+#[test]
+fn a_consumer_of_a_higher_priority_is_served_first() {
+    let served = |between: &[Observation], number| {
+        let mut story = story().tell(N1, opened());
+        for (client, name, number, priority) in [(2, "con-1:42", 7, 5), (3, "con-2:42", 8, -1)] {
+            let channel = ChannelId(10 + client);
+            story = story
+                .tell(N1, Observation::ChannelOpened { channel: number, client: name.into() })
+                .opened(client, channel, N1)
+                .event(EventKind::ConsumerPriority { channel, priority })
+                .event(EventKind::Subscribe { channel, queue: ORDERS, prefetch: 0, no_ack: false });
+        }
+        told_by(
+            story,
+            N1,
+            &[&[attached(7, 1), attached(8, 1)], between, &[enqueued(1), assigned(1, number, Some(1), 0)]],
+        )
+    };
+    served(&[], 7).accepted(ConsumerPriority);
+    served(&[], 8).rejected(ConsumerPriority, "one of priority 5");
+    served(&[detached(7, 1)], 8).accepted(ConsumerPriority);
+}

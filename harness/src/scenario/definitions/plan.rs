@@ -299,11 +299,11 @@ fn limits(arguments: &Arguments, setting: &Setting, table: &mut Table, rest: &mu
     }
     let has_limit = ["x-max-length", "x-max-length-bytes"].iter().any(|key| arguments.contains_key(*key));
     match text(arguments, "x-overflow") {
-        Some("reject-publish") if has_limit => {
+        Some(overflow @ ("reject-publish" | "reject-publish-dlx")) if has_limit => {
             rest.remove("x-overflow");
-            table.text("overflow", "reject-publish");
+            table.text("overflow", overflow);
         }
-        Some("drop-head" | "reject-publish") => drop(rest.remove("x-overflow")),
+        Some("drop-head" | "reject-publish" | "reject-publish-dlx") => drop(rest.remove("x-overflow")),
         _ => {}
     }
     // What happens only after more time than the run has.

@@ -18,11 +18,13 @@ const RULES_STREAM: u128 = 0x7175_6575_6572_756c;
 const ROUTES_STREAM: u128 = 0x726f_7574_6573_2121;
 const WORKERS_STREAM: u128 = 0x776f_726b_6572_7321;
 const SENDERS_STREAM: u128 = 0x7365_6e64_6572_7321;
+const SUBSCRIBERS_STREAM: u128 = 0x7375_6273_6372_6962;
 /// The names that drawn tables have.
 const EXCHANGE: &str = "drawn-exchange";
 /// One that clients find in front of that.
 const FRONT: &str = "drawn-front";
 const ADMINS: &str = "drawn-admins";
+const SUBSCRIBERS: &str = "drawn-subscribers";
 const LETTERS: &str = "drawn-letters";
 
 /// What drawn bindings of a topic exchange may ask for, beside the name of their queue; publishers' keys are its name
@@ -92,6 +94,10 @@ pub(super) fn draw(scenario: &Scenario, seed: u64) -> Clients {
         draw.maybe(8, ("publishers", index, "transactions"), |_| true.into());
         draw.maybe(8, ("publishers", index, "bcc"), |_| true.into());
     }
+    draw.rng = Pcg64::new(u128::from(seed), SUBSCRIBERS_STREAM);
+    draw.subscribers(scenario);
+    draw.consumer_priorities(scenario);
+    draw.forward_refused();
     // A drawn scenario that is drawn from once more has them already.
     if scenario.admins.iter().any(|group| group.name == ADMINS) {
         draw.clients.tables.retain(|(kind, _)| *kind != "admins");
@@ -106,8 +112,8 @@ struct Draw {
 
 /// Whether it may have nothing to check once the timeline is drawn.
 fn may_be_idle(invariant: Invariant) -> bool {
-    use Invariant::{DeadLetter, Delay, Durability, Priority, SingleActiveConsumer, Ttl};
-    matches!(invariant, Durability | DeadLetter | Delay | Ttl | Priority | SingleActiveConsumer)
+    use Invariant::{ConsumerPriority, DeadLetter, Delay, Durability, Priority, SingleActiveConsumer, Ttl};
+    matches!(invariant, Durability | DeadLetter | Delay | Ttl | Priority | SingleActiveConsumer | ConsumerPriority)
 }
 
 type Key = (&'static str, usize, &'static str);
@@ -167,6 +173,37 @@ impl Draw {
             self.maybe(1, of("prefetch"), |rng| rng.random_range(1..=8i64).into());
             self.maybe(1, of("work"), |rng| format!("5ms..{}ms", rng.random_range(10..=60)).into());
         }
+    }
+
+    fn subscribers(&mut self, scenario: &Scenario) {
+        if self.one_in(5) && scenario.subscribers.is_empty() {
+            let keys = [("name", Value::from(SUBSCRIBERS)), ("count", self.rng.random_range(1..=3i64).into())];
+            self.clients.tables.push(("subscribers", keys.into_iter().collect()));
+            self.require_no_more(scenario);
+        }
+    }
+
+    fn consumer_priorities(&mut self, scenario: &Scenario) {
+        if self.one_in(6) && scenario.consumers.len() > 1 {
+            for index in 0..scenario.consumers.len() {
+                self.maybe(1, ("consumers", index, "priority"), |rng| rng.random_range(-1..=2i64).into());
+            }
+            self.require_no_more(scenario);
+        }
+    }
+
+    fn forward_refused(&mut self) {
+        if self.one_in(2)
+            && let Some((.., value)) = self.clients.keys.iter_mut().find(|(_, _, key, _)| *key == "overflow")
+        {
+            *value = "reject-publish-dlx".into();
+        }
+    }
+
+    /// What was drawn is judged, but need not come about.
+    fn require_no_more(&mut self, scenario: &Scenario) {
+        let required = self.clients.required.get_or_insert_with(|| scenario.expect.invariants.clone());
+        required.retain(|invariant| !may_be_idle(*invariant));
     }
 
     /// Priorities take a queue's order away, which `others` must still show.
@@ -243,9 +280,7 @@ impl Draw {
             ("bindings", bindings.into()),
         ];
         self.clients.tables.push(("exchanges", keys.into_iter().collect()));
-        let mut required = self.clients.required.take().unwrap_or_else(|| scenario.expect.invariants.clone());
-        required.retain(|invariant| !may_be_idle(*invariant));
-        self.clients.required = Some(required);
+        self.require_no_more(scenario);
         for (index, group) in scenario.publishers.iter().enumerate().filter(|(_, group)| free.contains(&group.queue)) {
             // Messages with properties have headers of their own making.
             if !self.one_in(2) || by_headers && group.properties {

@@ -27,6 +27,7 @@ pub(super) fn crowd(_: Goal, best: &Found) -> Vec<Proposal> {
     let names = scenario.publishers.iter().map(|group| &group.name);
     let names = names.chain(scenario.consumers.iter().map(|group| &group.name));
     let names = names.chain(scenario.lockers.iter().map(|group| &group.name));
+    let names = names.chain(scenario.subscribers.iter().map(|group| &group.name));
     let names = names.chain(scenario.admins.iter().map(|group| &group.name));
     for name in names.chain(scenario.getters.iter().map(|group| &group.name)) {
         proposals.push(propose(without_client(scenario, name), 1));
@@ -43,6 +44,7 @@ pub(super) fn crowd(_: Goal, best: &Found) -> Vec<Proposal> {
         + scenario.consumers.len()
         + scenario.getters.len()
         + scenario.lockers.len()
+        + scenario.subscribers.len()
         + scenario.admins.len();
     for group in 0..groups {
         for fewer in [|_: u32| 1, |count: u32| count / 2, |count: u32| count - 1] {
@@ -66,6 +68,7 @@ pub(super) fn one_each(scenario: &Scenario) -> Scenario {
         scenario.consumers.iter_mut().for_each(|group| group.count = 1);
         scenario.getters.iter_mut().for_each(|group| group.count = 1);
         scenario.lockers.iter_mut().for_each(|group| group.count = 1);
+        scenario.subscribers.iter_mut().for_each(|group| group.count = 1);
         scenario.admins.iter_mut().for_each(|group| group.count = 1);
     })
 }
@@ -75,8 +78,9 @@ fn count_of(scenario: &mut Scenario, group: usize) -> Option<&mut u32> {
     let consumers = scenario.consumers.iter_mut().map(|group| &mut group.count);
     let getters = scenario.getters.iter_mut().map(|group| &mut group.count);
     let lockers = scenario.lockers.iter_mut().map(|group| &mut group.count);
+    let subscribers = scenario.subscribers.iter_mut().map(|group| &mut group.count);
     let admins = scenario.admins.iter_mut().map(|group| &mut group.count);
-    publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).nth(group)
+    publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).chain(subscribers).nth(group)
 }
 
 /// One queue and its clients; steps that speak of another queue's leader speak of this one's.
@@ -111,12 +115,8 @@ pub(super) fn only_queue(scenario: &Scenario, queue: usize) -> Scenario {
             | Target::OneLearner(queue) => *queue = 0,
             _ => {}
         };
-        for (queue, node) in connections(scenario) {
-            *queue = 0;
-            if let Placement::At(target) = node {
-                here(target);
-            }
-        }
+        connections(scenario).for_each(|(queue, _)| *queue = 0);
+        move_clients(scenario, here);
         // An operator's request is of its queue, and so may be what a step waits for.
         scenario.steps.retain(|step| {
             let of_another =
@@ -138,7 +138,18 @@ pub(super) fn only_queue(scenario: &Scenario, queue: usize) -> Scenario {
     })
 }
 
-/// Queue and placement of every group of clients.
+/// Changes the target of every group of clients that has one.
+fn move_clients(scenario: &mut Scenario, change: impl Fn(&mut Target)) {
+    let place = |node: &mut Placement| {
+        if let Placement::At(target) = node {
+            change(target);
+        }
+    };
+    connections(scenario).for_each(|(_, node)| place(node));
+    scenario.subscribers.iter_mut().for_each(|group| place(&mut group.node));
+}
+
+/// Queue and placement of every group of clients that uses one of the scenario's queues.
 fn connections(scenario: &mut Scenario) -> impl Iterator<Item = (&mut usize, &mut Placement)> {
     let publishers = scenario.publishers.iter_mut().map(|group| (&mut group.queue, &mut group.node));
     let consumers = scenario.consumers.iter_mut().map(|group| (&mut group.queue, &mut group.node));
@@ -154,6 +165,7 @@ fn without_client(scenario: &Scenario, name: &str) -> Scenario {
         scenario.consumers.retain(|group| group.name != name);
         scenario.getters.retain(|group| group.name != name);
         scenario.lockers.retain(|group| group.name != name);
+        scenario.subscribers.retain(|group| group.name != name);
         scenario.admins.retain(|group| group.name != name);
         drop_steps_of_strangers(scenario);
     })
@@ -165,8 +177,10 @@ fn drop_steps_of_strangers(scenario: &mut Scenario) {
     let consumers = scenario.consumers.iter().map(|group| group.name.clone());
     let getters = scenario.getters.iter().map(|group| group.name.clone());
     let lockers = scenario.lockers.iter().map(|group| group.name.clone());
+    let subscribers = scenario.subscribers.iter().map(|group| group.name.clone());
     let admins = scenario.admins.iter().map(|group| group.name.clone());
-    let known: Vec<String> = publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).collect();
+    let known: Vec<String> =
+        publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).chain(subscribers).collect();
     scenario.steps.retain(|step| match &step.action {
         Action::Client { client, .. } | Action::Reset(Reset::Client(client)) => known.contains(client),
         _ => true,
@@ -192,11 +206,7 @@ fn only_nodes(scenario: &mut Scenario, nodes: u64) {
         Target::Node(node) => Target::Node(NodeId((node.0 - 1) % nodes + 1)),
         other => other,
     };
-    for (_, node) in connections(scenario) {
-        if let Placement::At(target) = node {
-            *target = inside(*target);
-        }
-    }
+    move_clients(scenario, |target| *target = inside(*target));
     for step in &mut scenario.steps {
         step.action = step.action.map(|targets| {
             let mut fewer: Vec<Target> = Vec::new();

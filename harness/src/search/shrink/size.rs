@@ -30,11 +30,12 @@ impl Size {
         let consumers = scenario.consumers.iter().map(|group| group.count);
         let getters = scenario.getters.iter().map(|group| group.count);
         let lockers = scenario.lockers.iter().map(|group| group.count);
+        let subscribers = scenario.subscribers.iter().map(|group| group.count);
         let admins = scenario.admins.iter().map(|group| group.count);
         Self {
             faults: faults(scenario),
             messages: record.messages.published,
-            clients: publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).sum(),
+            clients: publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).chain(subscribers).sum(),
             queues: scenario.queues.len(),
             nodes: scenario.cluster.nodes,
             duration: scenario.run.duration,

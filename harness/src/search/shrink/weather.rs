@@ -11,7 +11,7 @@ use crate::scenario::{CONSUMER_TIMEOUT, DiskSpeed, Habits, Net, Placement, Routi
 /// Defaults instead of weather and habits: all at once, then one by one.
 pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
     type Change = fn(&mut Scenario);
-    let changes: [Change; 32] = [
+    let changes: [Change; 33] = [
         |scenario| scenario.run.publish_timeout = millis(10_000),
         |scenario| scenario.run.drain = millis(20_000),
         |scenario| scenario.run.net = Net { latency: spread_of(1, 5), loss: 0.0, duplicate: 0.0 },
@@ -38,6 +38,7 @@ pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
             scenario.consumers.iter_mut().for_each(|group| group.channels = 1);
         },
         |scenario| scenario.consumers.iter_mut().for_each(|group| group.habits.cancel_every = None),
+        |scenario| scenario.consumers.iter_mut().for_each(|group| group.habits.priority = 0),
         |scenario| scenario.consumers.iter_mut().for_each(|group| group.also.clear()),
         |scenario| {
             scenario.consumers.iter_mut().for_each(|group| {

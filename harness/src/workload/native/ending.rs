@@ -35,6 +35,8 @@ pub(super) enum Channel {
     Reopening,
     /// The client has asked for a change, which the broker may refuse by closing the channel.
     Asking,
+    /// The same, and it wants to know the name of the queue.
+    Declaring,
 }
 
 pub(super) type ChannelState = Rc<Cell<Channel>>;
@@ -105,7 +107,7 @@ impl Reading {
                 self.outgoing.send_method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(channel::CloseOk {})));
                 self.channel_closed(format!("channel closed: {} {}", close.reply_code, close.reply_text));
             }
-            channel::AMQPMethod::Close(close) if state == Channel::Asking => {
+            channel::AMQPMethod::Close(close) if matches!(state, Channel::Asking | Channel::Declaring) => {
                 self.outgoing.send_method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(channel::CloseOk {})));
                 self.forget_channel();
                 self.tell(LinkEvent::Refused(format!("{} {}", close.reply_code, close.reply_text)));
@@ -143,11 +145,16 @@ impl Reading {
     }
 
     /// An answer of the queue or exchange class has come. Those to what prepares a channel are nobody's concern.
-    pub(super) fn request_answered(&self) {
-        if self.channel.get() == Channel::Asking {
-            self.channel.set(Channel::Open);
-            self.tell(LinkEvent::Changed);
-        }
+    pub(super) fn request_answered(&self, answer: AMQPClass) {
+        let event = match (self.channel.get(), answer) {
+            (Channel::Asking, _) => LinkEvent::Changed,
+            (Channel::Declaring, AMQPClass::Queue(queue::AMQPMethod::DeclareOk(ok))) => {
+                LinkEvent::Declared(ok.queue.to_string())
+            }
+            _ => return,
+        };
+        self.channel.set(Channel::Open);
+        self.tell(event);
     }
 
     /// The last answer to what [`NativeLink::reopen`] asked for has come.

@@ -54,6 +54,7 @@ pub struct NativeLink {
     connection: Rc<Connection>,
     product: String,
     transactions: bool,
+    consumer_arguments: FieldTable,
 }
 
 /// What a channel has to send.
@@ -121,6 +122,7 @@ impl NativeLink {
             connection: Rc::clone(connection),
             product: String::new(),
             transactions: setup.transactions,
+            consumer_arguments: FieldTable::default(),
         }
     }
 
@@ -167,6 +169,10 @@ impl NativeLink {
         self.outgoing.wire.ready.notify_one();
     }
 
+    pub fn set_consumer_priority(&mut self, priority: i32) {
+        self.consumer_arguments.insert("x-priority".into(), AMQPValue::LongInt(priority));
+    }
+
     pub fn consume(&mut self, number: usize, queue: &str, no_ack: bool) {
         self.outgoing.send_method(AMQPClass::Basic(basic::AMQPMethod::Consume(basic::Consume {
             queue: queue.into(),
@@ -175,7 +181,7 @@ impl NativeLink {
             no_ack,
             exclusive: false,
             nowait: false,
-            arguments: FieldTable::default(),
+            arguments: self.consumer_arguments.clone(),
         })));
     }
 
@@ -279,8 +285,8 @@ impl Reading {
         match frame {
             AMQPFrame::Method(_, AMQPClass::Channel(method)) => self.handle_channel(method),
             AMQPFrame::Method(_, AMQPClass::Basic(method)) => self.handle_basic(method),
-            AMQPFrame::Method(_, AMQPClass::Queue(_) | AMQPClass::Exchange(_)) => {
-                self.request_answered();
+            AMQPFrame::Method(_, answer @ (AMQPClass::Queue(_) | AMQPClass::Exchange(_))) => {
+                self.request_answered(answer);
                 Ok(())
             }
             AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) => {

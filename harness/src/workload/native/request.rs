@@ -35,6 +35,12 @@ impl NativeLink {
         self.channel.set(Channel::Asking);
         self.outgoing.send_method(method(request));
     }
+
+    /// Declares a queue of any kind. Its name, or the refusal, arrives as an event.
+    pub fn declare(&mut self, declare: queue::Declare) {
+        self.channel.set(Channel::Declaring);
+        self.outgoing.send_method(AMQPClass::Queue(queue::AMQPMethod::Declare(declare)));
+    }
 }
 
 fn method(request: &Request) -> AMQPClass {
