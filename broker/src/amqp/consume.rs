@@ -121,10 +121,12 @@ impl<P: Platform> Channel<P> {
         let priority = match consume.arguments.inner().get(PRIORITY_ARGUMENT) {
             None => 0,
             Some(_) if self.cluster().platform().sabotaged(Sabotage::ConsumerRankIgnored) => 0,
-            Some(value) => integer(value).and_then(|priority| i32::try_from(priority).ok()).ok_or_else(|| {
-                let text = format!("invalid arg '{PRIORITY_ARGUMENT}' for queue {}: not a number", Named(&name));
-                AmqpError::new(ReplyCode::PreconditionFailed, text)
-            })?,
+            Some(value) => integer(value)
+                .map(|priority| priority.clamp(i32::MIN.into(), i32::MAX.into()) as i32)
+                .ok_or_else(|| {
+                    let text = format!("invalid arg '{PRIORITY_ARGUMENT}' for queue {}: not a number", Named(&name));
+                    AmqpError::new(ReplyCode::PreconditionFailed, text)
+                })?,
         };
         let id = self.parts.server.next_consumer();
         let consumer = Consumer {

@@ -249,7 +249,7 @@ pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, Answer> {
 /// If it is missing, or no regular expression.
 fn pattern(body: &Json, name: &str) -> Result<String, Answer> {
     let text = body[name].as_str().ok_or_else(|| Answer::bad_request(format!("{name} is missing")))?;
-    match fancy_regex::Regex::new(text) {
+    match crate::routing::compile_pattern(text) {
         Ok(_) => Ok(text.to_owned()),
         Err(error) => Err(Answer::bad_request(format!("{name} is no regular expression: {error}"))),
     }

@@ -379,7 +379,7 @@ impl QueueState {
         };
         let priority = priority.min(self.rules.priority_max);
         let terms = Terms { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };
-        let refused = self.rules.overflow != Overflow::DropHead && self.is_full();
+        let refused = self.rules.overflow != Overflow::DropHead && self.is_full(message.body.len() as u64);
         if refused && (self.rules.overflow == Overflow::Reject || self.has(Sabotage::OverflowUnlettered)) {
             return Outcome::Full;
         }

@@ -8,7 +8,6 @@ use argon2::{
     Algorithm, Argon2, Params, Version,
     password_hash::{PasswordHash, PasswordHasher, PasswordVerifier, SaltString},
 };
-use fancy_regex::Regex;
 use ring::digest;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -273,7 +272,7 @@ fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
 
 fn fits(pattern: &str, name: &str) -> bool {
     let pattern = if pattern.is_empty() { "^$" } else { pattern };
-    Regex::new(pattern).is_ok_and(|pattern| pattern.is_match(name).unwrap_or(false))
+    super::compile_pattern(pattern).is_ok_and(|pattern| pattern.is_match(name).unwrap_or(false))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ mod delivery_limit;
 mod exchange;
 mod formats;
 mod headers;
+mod pattern;
 mod placement;
 mod policy;
 mod queue;
@@ -28,6 +29,7 @@ pub use access::{Access, AccessChange, Hashing, Permission, Right, TopicPermissi
 pub use command::{MetaCommand, MetaEffect, MetaOperation, MetaOutcome};
 pub(crate) use delay::{DELAY, ahead, waiting_queue};
 pub use exchange::{ALTERNATE_EXCHANGE, Binding, Destination, Exchange, ExchangeKind, ExchangeSpec};
+pub use pattern::compile_pattern;
 pub(crate) use placement::place_around;
 pub use placement::{DEFAULT_GROUP_SIZE, Placement, place};
 pub use policy::{AppliesTo, Policies, Policy, PolicyKey};

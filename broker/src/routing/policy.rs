@@ -7,8 +7,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ALTERNATE_EXCHANGE, Arguments, Refusal, Value, delivery_limit::DELIVERY_LIMIT, full_name, queue::is_quorum, split,
-    wrong_argument,
+    ALTERNATE_EXCHANGE, Arguments, Refusal, Value,
+    delivery_limit::DELIVERY_LIMIT,
+    full_name,
+    pattern::{compile_pattern, needs_rewriting},
+    queue::is_quorum,
+    split, wrong_argument,
 };
 use crate::level;
 
@@ -74,13 +78,13 @@ impl Policy {
     /// What a node must understand to follow it: see [`level`].
     pub(super) fn level(&self) -> u32 {
         let is_wider = self.applies_to.is_queue_type() || OF_ORDER.iter().any(|key| self.definition.contains_key(*key));
-        if is_wider { level::WIDER_POLICIES } else { 0 }
+        if is_wider || needs_rewriting(&self.pattern) { level::WIDER_POLICIES } else { 0 }
     }
 
     /// # Errors
     /// 406 for a pattern or a definition that means nothing here.
     pub fn check(&self, operator: bool) -> Result<(), Refusal> {
-        if let Err(error) = Regex::new(&self.pattern) {
+        if let Err(error) = compile_pattern(&self.pattern) {
             return Err(Refusal::precondition_failed(format!("pattern is no regular expression: {error}")));
         }
         if self.definition.is_empty() {
@@ -115,7 +119,7 @@ pub struct Policies {
 impl Policies {
     pub(super) fn of(saved: BTreeMap<PolicyKey, Policy>) -> Self {
         let compiled = |(key, policy): (PolicyKey, Policy)| {
-            let pattern = Regex::new(&policy.pattern).ok()?;
+            let pattern = compile_pattern(&policy.pattern).ok()?;
             Some((key, (policy, pattern)))
         };
         let mut policies = Self { all: saved.into_iter().filter_map(compiled).collect(), ..Self::default() };
@@ -143,7 +147,7 @@ impl Policies {
 
     /// A policy that [`Policy::check`] has passed.
     pub(super) fn insert(&mut self, key: PolicyKey, policy: Policy) {
-        if let Ok(pattern) = Regex::new(&policy.pattern) {
+        if let Ok(pattern) = compile_pattern(&policy.pattern) {
             self.all.insert(key, (policy, pattern));
         }
         self.rehash();

@@ -324,6 +324,10 @@ pub enum EventKind {
         client: ClientId,
         step: temporary::Step,
     },
+    /// The outcome right behind it promises nothing: an application's queue may drop the message by its own rules.
+    Unowed {
+        message: MessageId,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -19,6 +19,8 @@ pub enum Kind {
     ServerNamed,
     /// `amq.rabbitmq.reply-to`.
     DirectReply,
+    /// Not durable, and nothing else: it is deleted under its consumer.
+    Transient,
     AutoDelete,
     Expiring,
     DurableAutoDelete,
@@ -26,10 +28,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Exclusive,
         Self::ServerNamed,
         Self::DirectReply,
+        Self::Transient,
         Self::AutoDelete,
         Self::Expiring,
         Self::DurableAutoDelete,
@@ -41,6 +44,7 @@ impl Kind {
             Self::Exclusive => "exclusive",
             Self::ServerNamed => "server-named",
             Self::DirectReply => "direct-reply",
+            Self::Transient => "transient",
             Self::AutoDelete => "auto-delete",
             Self::Expiring => "expiring",
             Self::DurableAutoDelete => "durable-auto-delete",
@@ -92,7 +96,7 @@ pub enum Step {
     Probed(Found),
     /// The broker holds its publishes back (`connection.blocked`).
     Blocked,
-    /// It begins to end the consumer's connection.
+    /// It begins to end the consumer's connection, or to delete a transient queue.
     Leaving,
     /// The broker has answered with `connection.close-ok`.
     Closed,
@@ -139,7 +143,7 @@ impl std::fmt::Display for Step {
             Self::Probed(Found::Locked) => write!(out, "found its queue locked to another connection (405)"),
             Self::Probed(Found::Missing) => write!(out, "found its queue gone (404)"),
             Self::Blocked => write!(out, "was asked to hold back"),
-            Self::Leaving => write!(out, "ends the connection of its consumer"),
+            Self::Leaving => write!(out, "leaves its queue"),
             Self::Closed => write!(out, "received connection.close-ok"),
             Self::Broken(reason) => write!(out, "gave its queue up: {reason}"),
             Self::Over => write!(out, "is done with its queue"),

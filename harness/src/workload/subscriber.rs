@@ -118,7 +118,9 @@ impl<P: Platform> Round<'_, P> {
             self.probe(&name).await?;
         }
         self.record(Step::Leaving);
-        if chance.random_bool(0.5) && self.owner.close().await {
+        if self.kind == Kind::Transient {
+            self.delete(&name).await?;
+        } else if chance.random_bool(0.5) && self.owner.close().await {
             self.record(Step::Closed);
         }
         self.owner.hang_up();
@@ -244,6 +246,13 @@ impl<P: Platform> Round<'_, P> {
 
     fn number_in(&self, bytes: &[u8]) -> Option<u64> {
         body::decode(bytes).filter(|message| message.publisher == self.plan.role.client).map(|message| message.sequence)
+    }
+
+    /// Deletes the queue through the second connection, and waits until the broker cancels the consumer.
+    async fn delete(&mut self, name: &str) -> Result<(), String> {
+        self.sender.ask(&Request::DeleteQueue { queue: name.to_owned(), if_empty: false, if_unused: false });
+        answer(&mut self.sender, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
+        answer(&mut self.owner, |event| matches!(event, LinkEvent::Cancelled(_)).then_some(())).await
     }
 
     async fn probe(&mut self, name: &str) -> Result<Found, String> {

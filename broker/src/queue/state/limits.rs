@@ -31,11 +31,13 @@ impl QueueState {
         }
     }
 
-    /// Whether one more message would be one too many.
-    pub(super) fn is_full(&self) -> bool {
+    /// Whether one more message would be one too many. As RabbitMQ's quorum queues, a replicated one takes the message
+    /// that crosses its limit of bytes.
+    pub(super) fn is_full(&self, body: u64) -> bool {
+        let needed = if self.rules.transient { body } else { 1 };
         let spared = u64::from(self.has(Sabotage::OneMoreFits));
         self.rules.length_max.is_some_and(|most| self.ready_count() >= most + spared)
-            || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() >= most)
+            || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() + needed > most)
     }
 
     /// Gives up the oldest messages as long as there are too many.

@@ -113,6 +113,12 @@ fn what_is_one_too_many_goes_or_is_refused() {
     let mut by_bytes = Bench::new(Rules { bytes_max: Some(9), ..Rules::default() });
     by_bytes.run(1, three());
     assert_eq!(by_bytes.state.ready_count(), 2, "of four bytes each");
+    for (transient, taken) in [(true, 2), (false, 3)] {
+        let mut refuses =
+            Bench::new(Rules { bytes_max: Some(9), overflow: Overflow::Reject, transient, ..Rules::default() });
+        refuses.run(1, [three(), three()].concat());
+        assert_eq!(refuses.state.ready_count(), taken);
+    }
 }
 
 #[test]

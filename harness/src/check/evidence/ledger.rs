@@ -313,6 +313,11 @@ impl<'h> Ledger<'h> {
                     channel.lost.get_or_insert(at);
                 }
             }
+            EventKind::Unowed { message } => {
+                for index in self.copies(*message) {
+                    self.attempts[index].outcome.get_or_insert((PublishOutcome::Unknown, at));
+                }
+            }
             EventKind::PublishOutcome { message, outcome } => {
                 for index in self.copies(*message) {
                     self.attempts[index].outcome.get_or_insert((*outcome, at));

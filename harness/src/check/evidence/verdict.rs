@@ -193,6 +193,10 @@ impl Ledger<'_> {
             EventKind::ConsumerPriority { channel, priority } => {
                 (self.client(*channel), format!("consumes with priority {priority} on channel {}", channel.0))
             }
+            EventKind::Unowed { message } => (
+                self.client_index(message.publisher.0),
+                format!("cannot count on its queue to keep {}", self.message(*message)),
+            ),
             EventKind::Temporary { client, step } => (self.client_index(client.0), step.to_string()),
             EventKind::SharedPrefetch { channel, prefetch } => {
                 let what = format!("asked for a prefetch of {prefetch} for all consumers on channel {}", channel.0);

@@ -182,6 +182,9 @@ impl Life<'_, '_> {
         let what = match (ready, leaving, under_way.last()) {
             _ if now <= self.ledger.calm().due(since, patience) => return Ok(()),
             (_, Some(_), _) if self.kind.expires() && self.ledger.history.skewed_clocks => return Ok(()),
+            (_, Some(_), _) if self.kind == Kind::Transient => {
+                "was to be deleted and still had its consumer".to_owned()
+            }
             (_, Some(_), _) => "had lost its consumer and was not gone".to_owned(),
             _ if blocked => return Ok(()),
             (true, None, Some(number)) => format!("had neither delivered message {number} nor cancelled its consumer"),

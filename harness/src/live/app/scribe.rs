@@ -22,6 +22,9 @@ use crate::history::{
 /// Why a channel ended whose client wanted to go on.
 pub const LOST: &str = "the connection was lost";
 
+/// Consumers of direct replies name this queue, and their publishers a longer name that begins so.
+const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
+
 /// One thing that was seen.
 pub enum Seen {
     Event(EventKind),
@@ -124,6 +127,8 @@ pub struct State {
     pub queues: Vec<String>,
     /// Queues that may lose messages by their own rules.
     pub lossy: BTreeSet<QueueId>,
+    /// Others that are not durable: they go with their node.
+    pub transient: BTreeSet<QueueId>,
     /// Queues that serve one consumer at a time, in order: to whoever declares one, it matters.
     pub single: BTreeSet<QueueId>,
     pub routes: Routes,
@@ -189,6 +194,11 @@ impl Scribe {
 
     pub fn route(&self, exchange: &str, key: &str) -> Route {
         let bound = match exchange {
+            "" if key.starts_with(DIRECT_REPLY) => {
+                let replies = self.queue(DIRECT_REPLY);
+                self.state_mut().lossy.insert(replies);
+                vec![DIRECT_REPLY.to_owned()]
+            }
             "" => vec![key.to_owned()],
             _ => self.state.borrow().routes.of(exchange, key),
         };
@@ -264,8 +274,10 @@ impl State {
                 Seen::Outcome { id, outcome } => {
                     for (queue, message) in copies(*id) {
                         // Where the queue may drop it, or was not known to take it, the confirm promises nothing.
-                        let outcome = if owed(*id, queue) { *outcome } else { PublishOutcome::Unknown };
-                        tell(EventKind::PublishOutcome { message, outcome });
+                        if !owed(*id, queue) {
+                            tell(EventKind::Unowed { message });
+                        }
+                        tell(EventKind::PublishOutcome { message, outcome: *outcome });
                     }
                 }
                 Seen::Delivered(Delivered { id, channel, queue, redelivered, tag, get, .. }) => {

@@ -14,6 +14,7 @@ use super::{
     step,
 };
 use crate::{
+    check::Invariant,
     history::{EventKind, History, Nanos, nanos},
     live::{
         Broker, LiveError,
@@ -124,6 +125,16 @@ impl Session<'_> {
         found.extend(more);
         let (mut record, history) =
             run::judged_application(self.scenario, self.seed, history, faults, (OWED, found), stopped);
+        let has_lost = |result: &InvariantResult| {
+            result.name == Invariant::NoConfirmedLoss.name() && result.verdict == InvariantVerdict::Violated
+        };
+        if let Some(queue) = state.transient.first().filter(|_| record.invariants.iter().any(has_lost)) {
+            record.reasons.push(format!(
+                "the application declares {} as not durable: such a queue goes with its node, whatever was confirmed; \
+                 declare it as durable",
+                state.queues[queue.0 as usize]
+            ));
+        }
         record.broker = Some(self.ground.broker.clone());
         record.timeline.standstills = standstills(&state, ended);
         self.ground.standstills.explain(&mut record, self.ground.zero);

@@ -379,6 +379,8 @@ impl Talk {
         let mut state = self.scribe.state_mut();
         if declare.exclusive || declare.auto_delete || LOSSY.iter().any(|name| declare.arguments.contains_key(name)) {
             state.lossy.insert(queue);
+        } else if !declare.durable {
+            state.transient.insert(queue);
         }
         let arguments = declare.arguments.inner();
         if arguments.get(SINGLE) == Some(&AMQPValue::Boolean(true)) && !arguments.contains_key(PRIORITIES) {
@@ -422,6 +424,27 @@ impl Talk {
 mod tests {
     use super::*;
     use crate::live::now;
+
+    #[test]
+    fn a_direct_reply_is_one_message_that_is_confirmed_and_not_owed() {
+        let scribe = Scribe::new(now());
+        let talk = Talk::new(&scribe, NodeId(1));
+        talk.channel_opened(1);
+        talk.wants_confirms(1);
+        let queue = "amq.rabbitmq.reply-to".into();
+        talk.consumes(1, basic::Consume { queue, consumer_tag: "replies".into(), ..basic::Consume::default() });
+        talk.begins_publish(1, "", "amq.rabbitmq.reply-to.1-2-3");
+        let id = talk.publishes(1, &[0, 0]);
+        talk.confirmed(1, 1, false, true);
+        talk.delivers(1, "replies", 1, false);
+        talk.receives(1, id);
+        let history = scribe.state().history(vec![NodeId(1)]);
+        let ledger = crate::check::evidence::ledger::Ledger::new(&history);
+        let [reply] = &ledger.attempts[..] else { panic!("one message was published") };
+        assert_eq!((reply.sightings.len(), reply.confirmed()), (1, None));
+        let confirm = EventKind::PublishOutcome { message: reply.id, outcome: PublishOutcome::Confirmed };
+        assert!(history.events.iter().any(|event| event.kind == confirm), "its publisher has not waited in vain");
+    }
 
     #[test]
     fn whom_the_broker_sends_away_has_lost_its_connection_and_who_takes_leave_has_not() {

@@ -87,7 +87,7 @@ impl Policy {
     /// `None`: it counts for nothing.
     fn read(item: &Json) -> Option<Self> {
         Some(Self {
-            pattern: Regex::new(item["pattern"].as_str()?).ok()?,
+            pattern: warren::routing::compile_pattern(item["pattern"].as_str()?).ok()?,
             applies_to: item["apply-to"].as_str().filter(|to| !to.is_empty()).unwrap_or("all").to_owned(),
             priority: item["priority"].as_i64().unwrap_or(0),
             definition: entries(&item["definition"]),
