@@ -12,10 +12,10 @@ use warren::platform::{GroupId, NodeId, Observation};
 
 use crate::{
     check::evidence::{
-        ledger::{Ledger, Position},
+        ledger::{Attempt, Ledger, Position},
         verdict::{Witness, nodes, seconds},
     },
-    history::{EventKind, QueueId, Victim},
+    history::{EventKind, PublishOutcome, QueueId, Victim},
 };
 
 /// How long a leader may take a node for well that is not, in nanoseconds.
@@ -76,6 +76,7 @@ struct Queue {
 
 /// How many commits were awaited, and the first queue that stood still for longer than `bound` (virtual nanoseconds).
 pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+    let answered = answered_by_exchanges(ledger, bound);
     let mut health = Health::default();
     let mut queues: BTreeMap<GroupId, Queue> = BTreeMap::new();
     let (mut changed, mut checked) = (0, 0);
@@ -114,7 +115,7 @@ pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                 Observation::GroupClosed { group } => drop(queues.remove(group)),
                 _ => {}
             },
-            EventKind::Publish { queue, channel, .. } => {
+            EventKind::Publish { queue, channel, .. } if !answered.contains(&at) => {
                 let Some(through) = ledger.channels.get(channel) else { continue };
                 let Some(group) = group_of(ledger, *queue) else { continue };
                 let Some(queue) = queues.get_mut(&group) else { continue };
@@ -128,6 +129,23 @@ pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
         }
     }
     (checked, None)
+}
+
+/// Publishes to an exchange that were confirmed or returned in time: their queue may not have been bound.
+fn answered_by_exchanges(ledger: &Ledger<'_>, bound: u64) -> BTreeSet<Position> {
+    let in_time = |attempt: &&Attempt| match attempt.outcome {
+        Some((PublishOutcome::Confirmed | PublishOutcome::Returned, at)) => {
+            ledger.time(at).since(ledger.time(attempt.published)).0 <= bound
+        }
+        _ => false,
+    };
+    ledger
+        .attempts
+        .iter()
+        .filter(|attempt| attempt.exchange.is_some())
+        .filter(in_time)
+        .map(|attempt| attempt.published)
+        .collect()
 }
 
 impl Queue {
