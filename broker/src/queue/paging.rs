@@ -174,7 +174,7 @@ impl Draft {
     /// Adds a message's contents alone; where they end.
     pub(super) fn write(&mut self, message: &Message) -> u32 {
         let contents = std::mem::take(&mut self.contents);
-        self.contents = postcard::to_extend(message, contents).expect("strings and bytes always encode");
+        self.contents = postcard::to_io(message, contents).expect("strings and bytes always encode");
         u32::try_from(self.contents.len()).expect("a page ends with the message that fills it, far below 4 GiB")
     }
 

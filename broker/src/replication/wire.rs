@@ -383,7 +383,7 @@ impl Frame {
         // Most frames are small, and are written without asking for memory again and again.
         let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
         bytes.resize(HEADER_BYTES, 0);
-        let mut bytes = postcard::to_extend(self, bytes).expect("plain structs in memory always encode");
+        let mut bytes = postcard::to_io(self, bytes).expect("plain structs in memory always encode");
         match self {
             Self::Hello(hello) => bytes = postcard::to_extend(&hello.level, bytes).expect("a number always encodes"),
             Self::Ping { disk_is_low: true } => bytes.push(1),

@@ -96,7 +96,7 @@ impl FrameWriter {
 
     pub(super) fn push(&mut self, record: &StoredRef<'_>) {
         let bytes = std::mem::take(&mut self.bytes);
-        self.bytes = postcard::to_extend(record, bytes).expect("records always encode: they hold no unsized sequence");
+        self.bytes = postcard::to_io(record, bytes).expect("records always encode: they hold no unsized sequence");
     }
 
     /// Finishes the frame, fills it up to the end of its last sector, and returns its checksum. `packed` is a planted

@@ -531,7 +531,7 @@ impl World {
 
 /// A hash of an observation that is the same in every process.
 pub(super) fn hash_observation(observation: &Observation) -> u64 {
-    let mut hasher = xxhash_rust::xxh3::Xxh3::new();
+    let mut hasher = xxhash_rust::xxh3::Xxh3Default::new();
     observation.hash(&mut hasher);
     hasher.digest()
 }

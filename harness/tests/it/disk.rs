@@ -229,16 +229,23 @@ fn what_is_written_during_a_sync_is_not_covered_by_it_but_does_not_undo_it_eithe
 /// An operation on a file.
 #[derive(Clone, Debug)]
 enum Step {
-    Write { offset: u64, byte: u8, len: usize },
+    Write {
+        offset: u64,
+        byte: u8,
+        len: usize,
+    },
     SetLen(u64),
-    Sync,
+    BeginSync,
+    /// Ends one of the syncs that are under way.
+    EndSync(prop::sample::Index),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (0_u64..6_000, 1_u8.., 1_usize..2_000).prop_map(|(offset, byte, len)| Step::Write { offset, byte, len }),
         1 => (0_u64..6_000).prop_map(Step::SetLen),
-        2 => Just(Step::Sync),
+        2 => Just(Step::BeginSync),
+        3 => any::<prop::sample::Index>().prop_map(Step::EndSync),
     ]
 }
 
@@ -248,12 +255,13 @@ proptest! {
     /// After a power loss, each sector of the file is as it was durable, or as it was last seen; nothing in between.
     #[test]
     fn a_torn_write_keeps_or_loses_whole_sectors(
-        steps in prop::collection::vec(step(), 1..20),
+        steps in prop::collection::vec(step(), 1..30),
         coins in prop::collection::vec(any::<bool>(), 1..40),
     ) {
         let mut contents = Contents::default();
         let (mut seen, mut durable) = (Vec::new(), Vec::new());
-        for step in steps {
+        let (mut syncs, mut durable_since) = (Vec::new(), 0);
+        for (now, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Write { offset, byte, len } => {
                     contents.write(offset, &vec![byte; len]);
@@ -265,14 +273,21 @@ proptest! {
                     contents.set_len(len);
                     seen.resize(len as usize, 0);
                 }
-                Step::Sync => {
-                    let plan = contents.begin_sync();
+                Step::BeginSync => syncs.push((now, contents.begin_sync(), seen.clone())),
+                Step::EndSync(_) if syncs.is_empty() => {}
+                Step::EndSync(which) => {
+                    let (began, plan, covered) = syncs.remove(which.index(syncs.len()));
                     contents.end_sync(plan);
-                    durable.clone_from(&seen);
+                    if began >= durable_since {
+                        (durable_since, durable) = (began, covered);
+                    }
                 }
             }
         }
         prop_assert_eq!(contents.read(0, usize::MAX), &seen[..]);
+        let mut without_luck = contents.clone();
+        without_luck.lose_power(|| false);
+        prop_assert_eq!(without_luck.read(0, usize::MAX), &durable[..]);
         let mut toss = coins.iter().cycle();
         contents.lose_power(|| *toss.next().expect("cyclic"));
         let after = contents.read(0, usize::MAX);

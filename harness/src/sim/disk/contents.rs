@@ -6,31 +6,20 @@
 //!
 //! The disk's own sectors may be larger, and one that is written when the power fails may be [ruined](Contents::ruin).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use super::unsynced::{Extent, Span, Unsynced};
 
 /// What a disk writes at once.
 pub const SECTOR_BYTES: usize = 512;
 
 type Sector = Box<[u8; SECTOR_BYTES]>;
 
-/// A sector that the platter does not hold in its newest form.
-#[derive(Clone, Debug)]
-struct Unsynced {
-    /// What the platter holds; `None` for zeros, which is what lies behind the end of a growing log.
-    durable: Option<Sector>,
-    /// The state of the file that `durable` is from: a sync may bring a newer one, never an older one.
-    durable_version: u64,
-    /// The newest write to the sector.
-    version: u64,
-    /// A sync failed on it. The page counts as clean, so that no later sync writes it, unless it is written again.
-    dropped: bool,
-}
-
 /// One file.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     bytes: Vec<u8>,
-    unsynced: BTreeMap<u64, Unsynced>,
+    unsynced: Unsynced,
     /// The length on the platter.
     durable_len: u64,
     durable_len_version: u64,
@@ -45,9 +34,7 @@ pub struct Contents {
 pub struct SyncPlan {
     version: u64,
     len: u64,
-    sectors: Vec<u64>,
-    /// The contents of the sectors, in the same order.
-    bytes: Vec<u8>,
+    spans: Vec<Span>,
 }
 
 /// A sector of a sync, with what the platter held in its place (`None` for zeros).
@@ -60,13 +47,14 @@ pub struct WrittenSector {
 impl SyncPlan {
     /// The sectors that the sync writes, in the file as it is before it ends.
     pub fn sectors(&self, contents: &Contents) -> Vec<WrittenSector> {
-        let before = |sector| contents.unsynced.get(sector).and_then(|unsynced| unsynced.durable.clone());
-        self.sectors.iter().map(|sector| WrittenSector { sector: *sector, before: before(sector) }).collect()
+        let before = |sector| contents.unsynced.get(sector).map(|extent| copy_sector(extent.durable.sector(sector)));
+        let sectors = self.spans.iter().flat_map(|span| span.sectors.clone());
+        sectors.map(|sector| WrittenSector { sector, before: before(sector) }).collect()
     }
 
     /// Bytes on their way to the platter.
     pub fn bytes(&self) -> u64 {
-        self.bytes.len() as u64
+        self.spans.iter().map(Span::size).sum()
     }
 }
 
@@ -92,7 +80,7 @@ impl Contents {
 
     /// Bytes in sectors that a power loss now could take.
     pub fn unsynced_bytes(&self) -> u64 {
-        (self.unsynced.len() * SECTOR_BYTES) as u64
+        self.unsynced.extents().map(|extent| extent.durable.size()).sum()
     }
 
     /// Up to `len` bytes at `offset`; fewer only at the end of the file.
@@ -135,7 +123,7 @@ impl Contents {
 
     /// Sectors that the platter holds in their newest form.
     fn durable_sectors(&self) -> impl Iterator<Item = u64> {
-        (0..self.len().div_ceil(SECTOR_BYTES as u64)).filter(|sector| !self.unsynced.contains_key(sector))
+        (0..self.len().div_ceil(SECTOR_BYTES as u64)).filter(|sector| self.unsynced.get(*sector).is_none())
     }
 
     /// Bytes of the file in sectors that the platter holds in their newest form.
@@ -163,7 +151,7 @@ impl Contents {
     pub fn misdirect(&mut self, written: &[WrittenSector], which: u64, whither: u64) -> Option<(u64, u64)> {
         // One that was written again since will be synced again, to its own place.
         let candidates: Vec<&WrittenSector> =
-            written.iter().filter(|it| !self.unsynced.contains_key(&it.sector)).collect();
+            written.iter().filter(|it| self.unsynced.get(it.sector).is_none()).collect();
         let source = candidates.get((which % candidates.len().max(1) as u64) as usize)?;
         let others: Vec<u64> = self.durable_sectors().filter(|sector| *sector != source.sector).collect();
         let other = *others.get((whither % others.len().max(1) as u64) as usize)?;
@@ -201,42 +189,28 @@ impl Contents {
     /// Before the bytes from `start` to `end` change: keeps what the platter holds of their sectors.
     fn remember(&mut self, start: usize, end: usize) {
         let sectors = (start / SECTOR_BYTES) as u64..(end.div_ceil(SECTOR_BYTES)) as u64;
-        let (bytes, version) = (&self.bytes, self.version);
-        for sector in sectors {
-            let entry = self.unsynced.entry(sector).or_insert_with(|| Unsynced {
-                durable: sector_of(bytes, sector).map(copy_sector),
-                durable_version: version - 1,
-                version,
-                dropped: false,
-            });
-            entry.version = version;
-            entry.dropped = false;
-        }
+        self.unsynced.write(&self.bytes, sectors, self.version);
     }
 
     /// Begins a sync: what it covers is decided now, not when it ends.
     pub fn begin_sync(&self) -> SyncPlan {
-        let pending = self.unsynced.iter().filter(|(_, unsynced)| !unsynced.dropped);
-        let sectors: Vec<u64> = pending.map(|(sector, _)| *sector).collect();
-        let mut bytes = Vec::with_capacity(sectors.len() * SECTOR_BYTES);
-        for (position, sector) in sectors.iter().enumerate() {
-            bytes.extend_from_slice(sector_of(&self.bytes, *sector).unwrap_or_default());
-            bytes.resize((position + 1) * SECTOR_BYTES, 0);
-        }
-        SyncPlan { version: self.version, len: self.len(), sectors, bytes }
+        let pending = self.unsynced.extents().filter(|extent| !extent.dropped);
+        let spans = pending.map(|extent| Span::of(&self.bytes, extent.sectors())).collect();
+        SyncPlan { version: self.version, len: self.len(), spans }
     }
 
     /// The sync has reached the platter.
     pub fn end_sync(&mut self, plan: SyncPlan) {
-        for (sector, content) in plan.sectors.into_iter().zip(plan.bytes.chunks_exact(SECTOR_BYTES)) {
-            let Some(unsynced) = self.unsynced.get_mut(&sector) else { continue };
-            if unsynced.version <= plan.version && !unsynced.dropped {
-                self.unsynced.remove(&sector);
-            } else if unsynced.durable_version < plan.version {
-                // Written again since: the platter now holds what the sync had found.
-                unsynced.durable = Some(copy_sector(content));
-                unsynced.durable_version = plan.version;
-            }
+        for span in &plan.spans {
+            self.unsynced.retain(span.sectors.clone(), |extent| {
+                let stays = extent.version > plan.version || extent.dropped;
+                if stays && extent.durable_version < plan.version {
+                    // Written again since: the platter now holds what the sync had found.
+                    extent.durable = span.part(extent.sectors());
+                    extent.durable_version = plan.version;
+                }
+                stays
+            });
         }
         if self.durable_len_version <= plan.version {
             self.durable_len = plan.len;
@@ -247,10 +221,11 @@ impl Contents {
     /// The sync has failed. As on Linux, its pages now count as clean although the platter does not hold them: a read
     /// still sees them, the next sync succeeds without them, and a power loss takes them.
     pub fn fail_sync(&mut self, plan: &SyncPlan) {
-        for sector in &plan.sectors {
-            if let Some(unsynced) = self.unsynced.get_mut(sector).filter(|it| it.version <= plan.version) {
-                unsynced.dropped = true;
-            }
+        for span in &plan.spans {
+            self.unsynced.retain(span.sectors.clone(), |extent| {
+                extent.dropped |= extent.version <= plan.version;
+                true
+            });
         }
     }
 
@@ -258,8 +233,8 @@ impl Contents {
     pub fn unsynced_sectors(&self, size: usize) -> Vec<u64> {
         let pieces = (size / SECTOR_BYTES).max(1) as u64;
         // What a failed sync dropped, the disk is not asked to write.
-        let written = self.unsynced.iter().filter(|(_, unsynced)| !unsynced.dropped);
-        let mut sectors: Vec<u64> = written.map(|(piece, _)| piece / pieces).collect();
+        let written = self.unsynced.extents().filter(|extent| !extent.dropped);
+        let mut sectors: Vec<u64> = written.flat_map(Extent::sectors).map(|piece| piece / pieces).collect();
         sectors.dedup();
         sectors
     }
@@ -285,27 +260,24 @@ impl Contents {
         if shrunk {
             len = seen_len;
         }
-        for (sector, unsynced) in std::mem::take(&mut self.unsynced) {
+        let unsynced = std::mem::take(&mut self.unsynced);
+        for (sector, extent) in unsynced.extents().flat_map(|it| it.sectors().map(move |sector| (sector, it))) {
             let (start, end) = (sector * SECTOR_BYTES as u64, (sector + 1) * SECTOR_BYTES as u64);
             if start >= seen_len && shrunk {
                 continue;
             }
-            if !unsynced.dropped && start < seen_len && survives() {
+            if !extent.dropped && start < seen_len && survives() {
                 loss.survived += end.min(seen_len) - start;
                 len = len.max(end.min(seen_len));
             } else {
                 loss.lost += end.min(seen_len).saturating_sub(start);
-                restored.push((start as usize, unsynced.durable));
+                restored.push((start as usize, extent.durable.sector(sector)));
             }
         }
         let longest = restored.iter().map(|(start, _)| start + SECTOR_BYTES).max().unwrap_or(0);
         self.bytes.resize(self.bytes.len().max(longest).max(len as usize), 0);
         for (start, durable) in restored {
-            let place = &mut self.bytes[start..start + SECTOR_BYTES];
-            match durable {
-                Some(durable) => place.copy_from_slice(&*durable),
-                None => place.fill(0),
-            }
+            self.bytes[start..start + SECTOR_BYTES].copy_from_slice(&*copy_sector(durable));
         }
         self.bytes.truncate(len as usize);
         self.forget_corruption(len, u64::MAX);

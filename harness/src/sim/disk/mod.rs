@@ -16,6 +16,7 @@
 
 mod contents;
 mod fault;
+mod unsynced;
 
 use std::{
     cell::{Cell, RefCell},

@@ -2,7 +2,7 @@
 //!
 //! Models the basic latency of the network: every segment draws its own, which reorders them a little.
 
-use std::{collections::BTreeMap, ops::Range, task::Waker, time::Duration};
+use std::{cmp::Reverse, collections::BinaryHeap, ops::Range, task::Waker, time::Duration};
 
 use crate::sim::{MachineId, dice::Dice};
 
@@ -15,7 +15,7 @@ pub(in crate::sim) struct Flight {
     dice: Dice,
     latency: Range<Duration>,
     /// By the time of arrival and the order of departure: tokens with their receivers.
-    airborne: BTreeMap<(u64, u64), (u64, MachineId)>,
+    airborne: BinaryHeap<Reverse<(u64, u64, u64, MachineId)>>,
     departed: u64,
     /// Of whoever lets them arrive.
     carrier: Option<Waker>,
@@ -23,14 +23,14 @@ pub(in crate::sim) struct Flight {
 
 impl Flight {
     pub(in crate::sim) fn new(dice: Dice, latency: Range<Duration>) -> Self {
-        Self { dice, latency, airborne: BTreeMap::new(), departed: 0, carrier: None }
+        Self { dice, latency, airborne: BinaryHeap::new(), departed: 0, carrier: None }
     }
 
     /// Sends off the segment with `token`.
     pub(in crate::sim) fn depart(&mut self, now: u64, token: u64, to: MachineId) {
         let due = now + self.draw().as_nanos() as u64;
         let is_first = self.next().is_none_or(|next| due < next);
-        self.airborne.insert((due, self.departed), (token, to));
+        self.airborne.push(Reverse((due, self.departed, token, to)));
         self.departed += 1;
         if is_first && let Some(carrier) = &self.carrier {
             carrier.wake_by_ref();
@@ -39,13 +39,13 @@ impl Flight {
 
     /// The next segment that is there by `now`: its token and receiver.
     pub(in crate::sim) fn arrive(&mut self, now: u64) -> Option<(u64, MachineId)> {
-        let first = self.airborne.first_entry()?;
-        (first.key().0 <= now).then(|| first.remove())
+        self.next().filter(|due| *due <= now)?;
+        self.airborne.pop().map(|Reverse((_, _, token, to))| (token, to))
     }
 
     /// When the next one arrives.
     pub(in crate::sim) fn next(&self) -> Option<u64> {
-        self.airborne.first_key_value().map(|((due, _), _)| *due)
+        self.airborne.peek().map(|Reverse((due, ..))| *due)
     }
 
     /// Who is to be woken when something is to arrive sooner than all else.
