@@ -174,6 +174,11 @@ struct Serve {
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = node_id)]
     founders: Vec<NodeId>,
 
+    /// The cluster exists already: on an empty data folder, wait for its members and never begin a new one. Set it on
+    /// every founder once the cluster has grown.
+    #[arg(long)]
+    rejoin: bool,
+
     /// The folder that holds everything this node has promised. Created if it is missing.
     #[arg(long, value_name = "FOLDER", default_value = "warren-data")]
     data: PathBuf,
@@ -365,6 +370,7 @@ fn configure(arguments: &Serve) -> Result<Config, String> {
             "--peers does not say where {unknown}, a founder, awaits the others: add {unknown}=HOST:PORT"
         ));
     }
+    config.rejoin = arguments.rejoin;
     if !arguments.founders.is_empty() {
         config.founders.clone_from(&arguments.founders);
     }

@@ -39,6 +39,8 @@ pub struct Config {
     pub peers: BTreeMap<NodeId, String>,
     /// The nodes that began the cluster: the same on every node, for ever. All peers, unless this one joins later.
     pub founders: Vec<NodeId>,
+    /// The cluster has begun already: on an empty disk this node waits for it, and begins none.
+    pub rejoin: bool,
     /// What the cluster is to have before this node takes clients.
     pub definitions: Option<Definitions>,
     /// Publishers have to wait as long as the disk has fewer bytes left.
@@ -87,6 +89,7 @@ impl Config {
             http: None,
             cluster_address: peers.get(&node).cloned().unwrap_or_default(),
             founders: peers.keys().copied().collect(),
+            rejoin: false,
             peers,
             definitions: None,
             disk_min: 0,
@@ -305,6 +308,9 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         // It would go on alone, as if nobody else had ever promised anything, or wait for ever for others to count.
         return Err(NodeError::OtherFounders { began, named });
     }
+    if config.rejoin && recovered.is_empty() {
+        tracing::info!("the data folder is empty: with --rejoin this node waits for a member of its cluster");
+    }
     let pages = Pages::recover(platform.disk().clone(), &recovered).await?.with_files_of(config.page_file_bytes);
     let address = config.cluster_address.clone();
     let listener = platform.listen(&address).await.map_err(|source| NodeError::Listen { address, source })?;
@@ -330,6 +336,9 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         (&handle, inputs),
         (wal, recovered, pages),
     );
+    if config.rejoin {
+        links.founding().borrow_mut().never_begin();
+    }
     platform.observe(Observation::Started { incarnation });
     let members = Members { voters: founders, learners: Vec::new() };
     handle.open(OpenGroup { group: GroupId::META, name: "meta".to_owned(), members, campaign: false });

@@ -7,6 +7,9 @@ not returned must stay, so the queue must not be deleted.
 wiped-founders: three founders grow to five nodes; then all founders lose their disks. Two of five are no majority, so
 the queue stands still. It must not come back empty.
 
+founder-first: one founder grows to three nodes. All go down, and the founder comes back first, without its disk. With
+--rejoin it must wait for the others, and then have their messages.
+
 Needs pika (pip install pika). Uses free loopback ports and a temporary folder; stops only what it started.
 """
 
@@ -34,14 +37,15 @@ class GrowingCluster(Cluster):
 
     def __init__(self, binary, folder):
         super().__init__(binary, folder)
+        self.founders = FOUNDERS
         nodes = FOUNDERS + LATER
         ports = free_ports(2 * len(nodes))
         self.client_port = dict(zip(nodes, ports))
         self.peer_address = {node: f"127.0.0.1:{port}" for node, port in zip(nodes, ports[len(nodes) :])}
         self.starts = dict.fromkeys(nodes, 0)
 
-    def start(self, node):
-        known = sorted({*FOUNDERS, node})
+    def start(self, node, *options):
+        known = sorted({*self.founders, node})
         self.starts[node] += 1
         with open(self.log(node), "ab") as log:
             self.process[node] = subprocess.Popen(
@@ -49,8 +53,9 @@ class GrowingCluster(Cluster):
                     self.binary, "serve", "--node", node,
                     "--listen", f"127.0.0.1:{self.client_port[node]}",
                     "--peers", ",".join(f"{peer}={self.peer_address[peer]}" for peer in known),
-                    "--founders", ",".join(FOUNDERS),
+                    "--founders", ",".join(self.founders),
                     "--data", str(self.folder / node),
+                    *options,
                 ],
                 stderr=log,
                 stdout=subprocess.DEVNULL,
@@ -61,9 +66,11 @@ class GrowingCluster(Cluster):
 
     def add(self, node):
         self.start(node)
-        address = self.peer_address[node]
+        self.ctl("add-member", "--node", node, "--address", self.peer_address[node])
+
+    def ctl(self, *words):
         command = [self.binary, "ctl", "--cluster", self.peer_address["n1"], "--within", "20s"]
-        subprocess.run([*command, "add-member", "--node", node, "--address", address], check=True)
+        subprocess.run([*command, *words], check=True)
 
 
 def publish(channel, body):
@@ -144,7 +151,39 @@ def wiped_founders(cluster):
     print("the founders take no clients: what the two others have is left as it is")
 
 
-SCENES = {"deleted-while-published": deleted_while_published, "wiped-founders": wiped_founders}
+def founder_first(cluster):
+    cluster.founders = ("n1",)
+    cluster.start("n1")
+    cluster.wait_ready("n1")
+    channel = cluster.connect("n1").channel()
+    channel.queue_declare(QUEUE, durable=True, arguments=QUORUM)
+    for node in LATER:
+        cluster.add(node)
+        cluster.wait_ready(node)
+        cluster.ctl("grow-queue", "--queue", QUEUE, "--node", node)
+    channel.confirm_delivery()
+    if not all(publish(channel, b"x") for _ in range(10)):
+        raise Failed("a message was not confirmed, and nothing was wrong yet")
+    for node in ("n1", *LATER):
+        cluster.kill(node)
+    cluster.wipe("n1")
+    cluster.start("n1", "--rejoin")
+    # Longer than a founder listens by itself.
+    time.sleep(5)
+    for node in LATER:
+        cluster.start(node)
+    cluster.wait_ready("n1")
+    count = cluster.connect("n1").channel().queue_declare(QUEUE, durable=True, arguments=QUORUM).method.message_count
+    if count != 10:
+        raise Failed(f"n1 began the cluster anew: {count} messages in the queue instead of 10")
+    print("the founder has waited, and has the messages of the others")
+
+
+SCENES = {
+    "deleted-while-published": deleted_while_published,
+    "wiped-founders": wiped_founders,
+    "founder-first": founder_first,
+}
 
 
 def main():

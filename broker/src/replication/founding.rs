@@ -16,7 +16,7 @@
 //! What remains: nobody who knows the cluster runs and reaches the founders in that time. Then a second cluster begins.
 //! The two never mix: a cluster is called by the disk of its first leader, and nodes of different clusters refuse each
 //! other, loudly. That disk is known to all who began with it, so that they know their own cluster by its name, also
-//! before they have applied it.
+//! before they have applied it. An operator who knows better forbids the beginning ([`Founding::never_begin`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -65,6 +65,7 @@ pub(crate) struct Founding {
     home: Option<Home>,
     /// Of the time on probation.
     ticks: u64,
+    may_begin: bool,
     /// Always, unless a bug is planted.
     trusting: bool,
 }
@@ -85,6 +86,7 @@ impl Founding {
             recorded_by: BTreeMap::new(),
             home,
             ticks: 0,
+            may_begin: true,
             trusting: true,
         }
     }
@@ -98,6 +100,11 @@ impl Founding {
     /// Whether `node` might begin the cluster anew, if it lost its disk.
     pub(crate) fn is_founder(&self, node: NodeId) -> bool {
         self.founders.contains(&node)
+    }
+
+    /// The cluster is known to exist: this node waits to hear of it, however long that takes.
+    pub(crate) fn never_begin(&mut self) {
+        self.may_begin = false;
     }
 
     /// Plants a bug: begins without having listened, and believes nobody who belongs elsewhere.
@@ -124,7 +131,7 @@ impl Founding {
             self.recorded_by.contains_key(other) && self.known.get(other).is_some_and(|(_, durable)| *durable)
         };
         let vouched = match self.home {
-            None => self.ticks >= PATIENCE_TICKS,
+            None => self.may_begin && self.ticks >= PATIENCE_TICKS,
             Some(_) => self.recorded_by.values().any(|original| *original),
         };
         vouched && self.founders.contains(&self.node) && self.others().iter().all(met)

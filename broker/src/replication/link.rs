@@ -142,7 +142,7 @@ impl Links {
         }
     }
 
-    pub(super) fn founding(&self) -> Rc<RefCell<Founding>> {
+    pub(crate) fn founding(&self) -> Rc<RefCell<Founding>> {
         Rc::clone(&self.founding)
     }
 
