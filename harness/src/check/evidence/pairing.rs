@@ -28,10 +28,27 @@ pub(crate) struct Paired {
     pub(crate) opened: Position,
     /// What the node sent under each delivery tag.
     pub(crate) sent: BTreeMap<u64, Given>,
+    /// The first tag that it used a second time.
+    pub(crate) reused: Option<Reused>,
 }
 
-/// All client channels whose node told of them.
+/// A delivery tag that names two deliveries of one channel.
+pub(crate) struct Reused {
+    pub(crate) tag: u64,
+    pub(crate) first: Given,
+    pub(crate) second: Given,
+    pub(crate) at: Position,
+}
+
+/// The client channels whose node told of them, and whose tags name one delivery each.
 pub(crate) fn pair(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
+    let mut pairs = pair_all(ledger);
+    pairs.retain(|_, paired| paired.reused.is_none());
+    pairs
+}
+
+/// The same, with those that have used a tag twice.
+pub(crate) fn pair_all(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
     let mut told: Vec<Paired> = Vec::new();
     // By the node's number for it, in the node's present life; and the latest of each client.
     let mut numbered: BTreeMap<(NodeId, u64), usize> = BTreeMap::new();
@@ -43,7 +60,7 @@ pub(crate) fn pair(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
                 let client = client.rsplit_once(':').map_or(client.as_str(), |(host, _)| host);
                 numbered.insert((*node, *channel), told.len());
                 latest.insert((*node, client), told.len());
-                told.push(Paired { node: *node, number: *channel, opened: at, sent: BTreeMap::new() });
+                told.push(Paired { node: *node, number: *channel, opened: at, sent: BTreeMap::new(), reused: None });
             }
             EventKind::Observed {
                 node,
@@ -51,7 +68,9 @@ pub(crate) fn pair(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
             } => {
                 if let Some(&index) = numbered.get(&(*node, *channel)) {
                     let given = Given { group: *group, message: *message, count: *count };
-                    told[index].sent.insert(*tag, given);
+                    if let Some(first) = told[index].sent.insert(*tag, given) {
+                        told[index].reused.get_or_insert(Reused { tag: *tag, first, second: given, at });
+                    }
                 }
             }
             EventKind::ChannelOpened { client, channel, node, .. } => {

@@ -390,6 +390,13 @@ impl Topology {
         ends.filter(after).map(|removal| removal.answered).min().unwrap_or(Position::MAX)
     }
 
+    /// The delete that ended the queue which a message was put into, with its sending and its answer.
+    pub(crate) fn deleted_with(&self, attempt: &Attempt, confirmed: Position) -> Option<(&Asked, [Position; 2])> {
+        let end = Some(self.end_of_life(attempt, confirmed)).filter(|end| *end != Position::MAX)?;
+        let asked = self.changes.iter().find(|asked| asked.answered == end)?;
+        Some((asked, [asked.sent, end]))
+    }
+
     fn reach(&self, ledger: &Ledger<'_>, queue: QueueId) -> Option<&Reach> {
         let removals = self.removals.get(&queue)?;
         Some(removals.reach.get_or_init(|| Reach::of(ledger, queue, &removals.all)))

@@ -208,7 +208,7 @@ fn unknown_queue(ledger: &Ledger<'_>, lost: &Attempt, node: NodeId) -> Option<(P
 fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
     let confirmed = lost.confirmed().unwrap_or(lost.published);
     let node = ledger.channels.get(&lost.channel).map(|channel| channel.node);
-    let mut events = vec![lost.published, confirmed, drained.at];
+    let mut events = vec![lost.published, confirmed];
     let mut sentence = format!("message {} was confirmed at {}", ledger.message(lost.id), ledger.clock(confirmed));
     if let Some(node) = node {
         sentence += &format!(" by {node}");
@@ -226,7 +226,11 @@ fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
     let election = ledger.observations().filter(|(at, ..)| *at > confirmed).find(|(_, _, observation)| {
         matches!(observation, Observation::BecameLeader { group, .. } if ledger.group(*group) == queue)
     });
-    let until = election.map_or(drained.at, |(at, ..)| at);
+    let deleted = ledger.topology.deleted_with(lost, confirmed);
+    let end = deleted.map_or(drained.at, |(_, [_, answered])| answered);
+    // A later one is of another queue with the same name.
+    let election = election.filter(|(at, ..)| deleted.is_none() || *at < end);
+    let until = election.map_or(end, |(at, ..)| at);
     for crash in ledger.crashes.iter().filter(|crash| crash.at > lost.published && crash.at < until).take(4) {
         sentence += &format!("; {} {} at {}", crash.node, down(crash.how), ledger.clock(crash.at));
         events.push(crash.at);
@@ -235,6 +239,17 @@ fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
         sentence += &format!("; {leader} was elected at {}", ledger.clock(at));
         events.push(at);
     }
+    if let Some((asked, [sent, answered])) = deleted {
+        sentence += &format!(
+            "; nobody had received it when {} asked at {} to {}, and that was done",
+            ledger.client_index(asked.client.0),
+            ledger.clock(sent),
+            ledger.change(asked.change)
+        );
+        events.extend([sent, answered]);
+        return Witness { sentence, events };
+    }
+    events.push(drained.at);
     let there = if lost.alone { String::new() } else { format!(" in {queue}") };
     sentence += &format!(
         "; it was never seen again{there}, although the final drain found every queue empty through every node"

@@ -22,7 +22,7 @@ use crate::{
     check::{
         evidence::{
             ledger::{Ledger, Position},
-            pairing::{self, Given, Paired},
+            pairing::{self, Given, Paired, Reused},
             verdict::{Judgement, Witness},
         },
         queues::{
@@ -62,7 +62,10 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
     if let Some(witness) = forgotten {
         return Judgement::violated(checked, UNIT, witness);
     }
-    for (channel, paired) in pairing::pair(ledger) {
+    for (channel, paired) in pairing::pair_all(ledger) {
+        if let Some(reused) = &paired.reused {
+            return Judgement::violated(checked, UNIT, ambiguous(ledger, channel, paired.node, reused));
+        }
         let words = words.remove(&channel).unwrap_or_default();
         let witness = lost(ledger, channel, &paired, &words, &ends, &mut checked).or_else(|| {
             let silent = takes_without_acks.contains(&channel);
@@ -79,6 +82,21 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
         Some(reason) => Judgement::undecided(checked, UNIT, reason),
         None => Judgement::holds(checked, UNIT),
     }
+}
+
+/// A tag that is used twice lets the client settle what it does not mean.
+fn ambiguous(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &Reused) -> Witness {
+    let name = |given: Given| format!("message {} of {}", given.message, ledger.group(given.group));
+    let sentence = format!(
+        "{node} used delivery tag {} twice on channel {} of {}: for {}, and at {} for {}",
+        reused.tag,
+        channel.0,
+        ledger.client(channel),
+        name(reused.first),
+        ledger.clock(reused.at),
+        name(reused.second)
+    );
+    Witness { sentence, events: vec![reused.at] }
 }
 
 /// Every attempt that was given away: `None` if it is held to the end.

@@ -29,6 +29,16 @@ fn then(story: Story, entries: &[&[Observation]]) -> Story {
 }
 
 #[test]
+fn a_tag_names_one_delivery_of_its_channel() {
+    let fourth = |tag| {
+        let story = then(three().ack(CHANNEL, 1), &[&[settled(1)], &[assigned(4, 7, Some(1), 0)]]);
+        story.tell(N1, delivered(4, 7, 0, tag))
+    };
+    fourth(1).rejected(SettleApplied, "n1 used delivery tag 1 twice on channel 9 of con-1: for message 1 of orders");
+    fourth(4).accepted(SettleApplied);
+}
+
+#[test]
 fn a_settle_that_a_later_one_has_overtaken_is_lost() {
     let acked = || three().ack(CHANNEL, 1).ack(CHANNEL, 2);
     let lost = "settled message 1 of orders on channel 9";

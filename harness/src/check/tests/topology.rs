@@ -78,7 +78,7 @@ fn a_mandatory_message_that_did_not_come_back_was_in_its_queue() {
         let story = story().changed(0, DECLARE).asks(1, change).publish(m(1)).confirm(m(1));
         story.answered(1, ChangeOutcome::Done)
     };
-    lost(racing(DELETE_IF_EMPTY));
+    racing(DELETE_IF_EMPTY).drained().rejected(Invariant::NoConfirmedLoss, "if it is empty, and that was done");
     explained(racing(DELETE));
     explained(racing(PURGE));
 }
