@@ -51,6 +51,8 @@ fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
             let concrete = Scenario::parse("drawn.toml", &drawn.text).expect("what is drawn is valid");
             assert!(concrete.swarm.is_none() && !concrete.steps.is_empty(), "{}", drawn.text);
             assert_eq!(concrete.steps, drawn.steps);
+            let sizes = |of: &Scenario| (of.run.disk.size, of.run.disk.sector);
+            assert_eq!(sizes(&drawn), sizes(&scenario), "{} keeps its disks", scenario.name);
             assert_eq!(drawn.text, swarmed(scenario.clone(), seed).text, "one seed, one draw");
             for step in &concrete.steps {
                 assert!(step.may_miss && step.at.min == step.at.max && step.trigger.is_none(), "{step:?}");

@@ -38,7 +38,10 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
         let latency = format!("{}us..{}us", latency.start, latency.end);
         let net = [("latency", latency.into()), ("loss", share(*loss)), ("duplicate", share(*duplicate))];
         file["run"]["net"] = inline(net);
-        file["run"]["disk"] = inline([("sync", format!("{}us..{}us", sync.start, sync.end).into())]);
+        // The size of the disks and of their sectors is no weather.
+        let disk = file["run"]["disk"].or_insert(inline([]));
+        disk["sync"] = format!("{}us..{}us", sync.start, sync.end).into();
+        disk.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
     }
     let expect = file.entry("expect").or_insert_with(|| Item::Table(Table::new()));
     if let (false, Some(expect)) = (swarm.keeps, expect.as_table_like_mut()) {
