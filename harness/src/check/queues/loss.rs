@@ -46,18 +46,19 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
     }
     // More than are kept: some of them are lost, whichever.
     let kept = kept_for_later(ledger);
-    let others_kept = kept.and_then(|kept| kept.checked_sub(late.len() as u64));
-    if others_kept.is_none() {
+    let places = kept.unwrap_or(0) as usize;
+    // A message is kept once, however many queues it is for.
+    let mut waiting: BTreeSet<_> = late.iter().map(|attempt| attempt.id).collect();
+    if waiting.len() > places {
         missing.append(&mut late);
     }
-    let mut others_kept = others_kept.unwrap_or(0);
     // What might have gone otherwise may be there, too.
-    let (waiting, taken): (Vec<_>, Vec<_>) = taken.into_iter().partition(|attempt: &&Attempt| {
-        let waits = attempt.delay.is_some() && others_kept > 0;
-        others_kept -= u64::from(waits);
-        waits
+    taken.retain(|attempt| {
+        if attempt.delay.is_some() && waiting.len() < places {
+            waiting.insert(attempt.id);
+        }
+        !waiting.contains(&attempt.id)
     });
-    late.extend(waiting);
     if missing.is_empty() {
         if ledger.beyond_recovery().is_none()
             && drained(ledger).is_ok()
@@ -73,8 +74,8 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
                 "{dropped} had no queue to go to, {taken} went with a purge or a delete, or by themselves: allowed"
             ));
         }
-        if !late.is_empty() {
-            remarks.push(format!("{} still wait for their time, since a clock was wrong", late.len()));
+        if !waiting.is_empty() {
+            remarks.push(format!("{} still wait for their time, since a clock was wrong", waiting.len()));
         }
         return Judgement::holds_with(checked, UNIT, (!remarks.is_empty()).then(|| remarks.join("; ")));
     }
