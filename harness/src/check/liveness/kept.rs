@@ -48,9 +48,13 @@ impl Kept {
     }
 
     /// Whether the broker had a reason for ending the channel at `now` with that answer. It counts from when it sends a
-    /// message, which may take its time to arrive.
+    /// message, which may take its time to arrive. A client that loses one channel gives up its others with it.
     pub(crate) fn explains(&self, ledger: &Ledger<'_>, answer: &str, channel: ChannelId, now: u64) -> bool {
-        let mut kept = self.0.get(&channel).into_iter().flatten();
+        let client = ledger.channels.get(&channel).map(|channel| channel.client);
+        let lost_together = ledger.channels.iter().filter(|(_, other)| {
+            Some(other.client) == client && other.lost.is_some_and(|lost| ledger.time(lost).0 == now)
+        });
+        let mut kept = lost_together.filter_map(|(id, _)| self.0.get(id)).flatten();
         is_consumer_timeout(answer) && kept.any(|(_, since, until)| *until > now && now - since >= timeout(ledger) / 2)
     }
 }

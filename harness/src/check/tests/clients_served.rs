@@ -179,6 +179,10 @@ fn a_client_that_keeps_a_message_is_to_lose_its_channel_and_nobody_else() {
     const ANSWER: &str = "406 delivery acknowledgement on channel 1 timed out";
     end(keeping(20)).rejected(Liveness, "kept a message from");
     end(keeping(11).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
+    // That is no reason for closing another channel later.
+    let other = ChannelId(10);
+    let later = keeping(11).opened(2, other, N1).lost_by(CHANNEL, ANSWER).wait(1).lost_by(other, ANSWER);
+    end(later).rejected(Liveness, "lost channel 10");
     // It was granted more time than that.
     end(keeping(2).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault had touched either");
     // What was acked is no reason. What was not is one from half of that time on: messages take their time to arrive.
