@@ -7,7 +7,8 @@
 //! Left out: what its channel had no room for; what the queue took back when it gave the node up; what was given to a
 //! consumer that was there before the channel, or right after the node had come back, for both may be of a channel of
 //! its life before, with the same number; and channels whose node got a snapshot in place of the log: it then learns
-//! what its consumers hold in another order.
+//! what its consumers hold in another order. A channel with a prefetch over all its consumers gives back what it has
+//! no room for, which its queue may never hear of; an older message may be sent meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +53,12 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
     for sighting in &ledger.sightings {
         received.entry(sighting.channel).or_default().insert(sighting.delivery.tag);
     }
+    let sharing: BTreeSet<ChannelId> = (ledger.history.events.iter())
+        .filter_map(|event| match event.kind {
+            EventKind::SharedPrefetch { channel, .. } => Some(channel),
+            _ => None,
+        })
+        .collect();
     let mut checked = 0;
     for (channel, paired) in pairing::pair(ledger) {
         let until = end_of(ledger, channel, &paired);
@@ -60,8 +67,10 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
         let to = mine.partition_point(|gift| gift.at < until);
         let mine = &mine[from..to.max(from)];
         checked += mine.len() as u64;
-        let ordered =
-            |gift: &Gift| snapshots.get(&(paired.node, gift.given.group)).is_none_or(|at| *at < paired.opened);
+        let ordered = |gift: &Gift, later: &Gift| {
+            snapshots.get(&(paired.node, gift.given.group)).is_none_or(|at| *at < paired.opened)
+                && !(sharing.contains(&channel) && later.given.message < gift.given.message)
+        };
         let witness = never_sent(ledger, channel, &paired, mine, (&ends, &comebacks), (until, patience), ordered)
             .or_else(|| never_arrived(ledger, channel, &paired, received.get(&channel)?));
         if witness.is_some() {
@@ -116,7 +125,7 @@ fn never_sent(
     gifts: &[Gift],
     (ends, comebacks): (&BTreeMap<Given, Option<End>>, &Comebacks),
     (until, patience): (Position, u64),
-    ordered: impl Fn(&Gift) -> bool,
+    ordered: impl Fn(&Gift, &Gift) -> bool,
 ) -> Option<Witness> {
     let sent: BTreeSet<Given> = paired.sent.values().copied().collect();
     // Consumers that were sent something later.
@@ -137,7 +146,7 @@ fn never_sent(
             format!("message {message} of {group} was given to {} at {}", ledger.client(channel), ledger.clock(gift.at))
                 + &format!(", but {node} never sent it")
         };
-        if let Some(later) = served.get(&key).filter(|_| ordered(gift)) {
+        if let Some(later) = served.get(&key).filter(|later| ordered(gift, later)) {
             let sentence = format!(
                 "{}, although it sent message {}, given to the same consumer later",
                 name(),

@@ -162,6 +162,20 @@ fn a_channel_may_end_with_its_queue_only_where_somebody_deletes_it() {
 }
 
 #[test]
+fn under_a_shared_prefetch_only_an_older_message_may_pass_one_that_waits() {
+    let passed = |waits, passes, shared: bool| {
+        let ended = Observation::QueueEnded { group: GROUP };
+        let story = consuming(&[&[enqueued(2), given(waits), given(passes)], &[ended]]);
+        let prefetch = shared.then_some(EventKind::SharedPrefetch { channel: CHANNEL, prefetch: 1 });
+        let story = sent(prefetch.into_iter().fold(story, Story::event), passes, 1);
+        end(story.lost_by(CHANNEL, "done consuming"))
+    };
+    passed(2, 1, true).accepted(Liveness);
+    passed(2, 1, false).rejected(Liveness, "never sent it, although it sent message 1");
+    passed(1, 2, true).rejected(Liveness, "never sent it, although it sent message 2");
+}
+
+#[test]
 fn what_a_deleted_queue_held_is_owed_to_nobody() {
     end(consuming(&[&[enqueued(1)]])).rejected(Liveness, "yet it was not given it");
     end(consuming(&[&[enqueued(1), Observation::QueueEnded { group: GROUP }]])).accepted(Liveness);
