@@ -86,7 +86,7 @@ pub(crate) struct HuntArgs {
     only: Vec<Sabotage>,
 
     /// How many seeds to try against each bug, and how many the control runs
-    #[arg(long, value_name = "N", default_value_t = 40, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = PATIENCE, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
 
     /// Give a bug up after so much processor time: 90s, 10m, 2h; a bare number is of seconds
