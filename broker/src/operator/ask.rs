@@ -105,10 +105,9 @@ pub async fn ask<A: Asker>(
             Err(error) => {
                 unsure |= error.kind() != io::ErrorKind::ConnectionRefused;
                 last = match error.kind() {
-                    io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => format!(
-                        "{address} hangs up: either both have the same --secret, the node and whoever asks, or neither \
-                         has one"
-                    ),
+                    io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
+                        format!("{address} hangs up: the node is stopping, or only one side has a --secret")
+                    }
                     _ => format!("{address}: {error}"),
                 };
             }

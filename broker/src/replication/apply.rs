@@ -5,7 +5,8 @@ use raft::eraftpb::Entry;
 use crate::{
     platform::{Chaos, GroupId, LogIndex, Observation, Platform, Sabotage, Term},
     replication::{
-        driver::{Driver, DriverError},
+        driver::Driver,
+        error::DriverError,
         group::{Group, entry_hash},
         host::Host,
         membership::{MemberChange, replica_hash},

@@ -21,11 +21,12 @@ use crate::{
     platform::{Chaos, GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
     replication::{
         detour::Detours,
+        error::DriverError,
         forgetful,
         founding::Founding,
         group::{self, Group},
         host::{Host, OpenGroup, Recovered, ReplicationConfig},
-        inputs::{DriverHandle, DriverInputs, Input, LogError, Persisted},
+        inputs::{DriverHandle, DriverInputs, Input, Persisted},
         large,
         link::Links,
         paging::Transfers,
@@ -81,6 +82,8 @@ pub(super) struct Batch {
     pub(super) records: Vec<Record>,
     /// Founders whose disks it writes.
     pub(super) known: Vec<NodeId>,
+    /// Groups whose probation it ends.
+    pub(super) whole: Vec<GroupId>,
     waiting: Vec<Waiting>,
 }
 
@@ -91,6 +94,7 @@ struct InFlight {
     /// Its leaders have stepped down.
     stalled: bool,
     known: Vec<NodeId>,
+    whole: Vec<GroupId>,
     waiting: Vec<Waiting>,
 }
 
@@ -249,6 +253,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if group.probation.as_ref().is_some_and(|probation| !probation.lets_pass(&message)) {
             return;
         }
+        group.note_probation(&message);
         forgetful::received(&mut group.node, &mut message);
         if group.has_installed(&message) {
             group.node.report_snapshot(from.0, SnapshotStatus::Finish);
@@ -429,10 +434,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         self.write_pages();
         if self.in_flight.is_empty() && !self.gathering.records.is_empty() {
-            let Batch { records, known, waiting } = std::mem::take(&mut self.gathering);
+            let Batch { records, known, whole, waiting } = std::mem::take(&mut self.gathering);
             let bytes: usize = records.iter().map(Record::bytes).sum();
             let limit = self.config.stall_limit + large::to_write(bytes);
-            self.in_flight.push_back(InFlight { since: self.platform.now(), limit, stalled: false, known, waiting });
+            let since = self.platform.now();
+            self.in_flight.push_back(InFlight { since, limit, stalled: false, known, whole, waiting });
             self.batches.send(records).map_err(|_| DriverError::Abandoned)?;
         }
         Ok(())
@@ -537,6 +543,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.look(id);
         }
         self.recorded(batch.known);
+        self.wrote_whole(&batch.whole);
         for id in persisted.pinning {
             self.compact(id);
         }
@@ -548,6 +555,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             let to = NodeId(message.to);
             if let Some(group) = self.groups.get_mut(&id) {
                 promise(&self.platform, group, &message);
+                group.mark_probation(&mut message);
                 tamper::sent(&self.platform, &group.node, &mut message);
             }
             let snapshot = message.msg_type == MessageType::MsgSnapshot;
@@ -579,21 +587,4 @@ fn stamp(command: Bytes, now: Duration) -> Vec<u8> {
     stamped.reserve_exact(size_of_val(&millis));
     stamped.extend_from_slice(&millis.to_le_bytes());
     stamped
-}
-
-/// Why a driver ended.
-#[derive(Debug, thiserror::Error)]
-pub enum DriverError {
-    #[error("{0}")]
-    Log(#[from] LogError),
-    #[error("the state of group {group} at log index {} cannot be restored: {reason}", index.0)]
-    Snapshot { group: GroupId, index: LogIndex, reason: String },
-    #[error("group {group} has a command at log index {} that this node does not understand: {reason}", index.0)]
-    Command { group: GroupId, index: LogIndex, reason: String },
-    #[error("group {group} cannot start: {source}")]
-    Raft { group: GroupId, source: raft::Error },
-    #[error("this node was removed from its cluster, says {by}: it cannot come back under its number")]
-    Removed { by: NodeId },
-    #[error("the node's other parts are gone")]
-    Abandoned,
 }

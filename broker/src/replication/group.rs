@@ -45,6 +45,10 @@ pub(crate) struct Group {
     pub(crate) change_known: u64,
     /// This disk may lack what its node has promised to the group.
     pub(crate) probation: Option<Probation>,
+    /// A restart would not find this node on probation.
+    pub(crate) whole_written: bool,
+    /// The followers that have said the same of themselves, and in which term.
+    pub(crate) whole_followers: BTreeMap<NodeId, u64>,
     /// The new disks of followers that this node vouches for as the leader.
     pub(crate) vouched: BTreeMap<NodeId, Vouched>,
     /// Where the log ended when this process found it.
@@ -102,6 +106,8 @@ impl Group {
             own_vote_told: 0,
             change_known: 0,
             probation: on_probation.then(Probation::default),
+            whole_written: !on_probation,
+            whole_followers: BTreeMap::new(),
             vouched: BTreeMap::new(),
             commit_told: commit,
             recovered_last,

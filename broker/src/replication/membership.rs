@@ -59,6 +59,8 @@ pub enum Refusal {
         entries: u64,
     },
     Silent(NodeId),
+    /// Its disk is new to the group, and would not count there after a restart.
+    OnProbation(NodeId),
 }
 
 impl Refusal {
@@ -71,6 +73,7 @@ impl Refusal {
                 | Self::Busy
                 | Self::Behind { .. }
                 | Self::Silent(_)
+                | Self::OnProbation(_)
                 | Self::NoMajorityWithout(_)
         )
     }
@@ -93,6 +96,7 @@ impl fmt::Display for Refusal {
                 write!(f, "without {node}, too few of its voters answer the leader")
             }
             Self::Behind { node, entries } => write!(f, "{node} is {entries} entries behind its leader"),
+            Self::OnProbation(node) => write!(f, "{node} has not yet reported that its disk has the whole log"),
             Self::Silent(node) => write!(f, "{node} does not answer its leader"),
         }
     }

@@ -13,6 +13,7 @@ mod apply;
 mod detour;
 mod driver;
 mod election;
+mod error;
 mod forgetful;
 mod founding;
 mod group;
@@ -33,7 +34,8 @@ mod transfer;
 mod wire;
 mod writer;
 
-pub use driver::{Driver, DriverError};
+pub use driver::Driver;
+pub use error::DriverError;
 pub use host::{Compaction, Host, OpenGroup, Recovered, ReplicationConfig};
 pub use inputs::{DriverHandle, DriverInputs, GroupStatus, LogError};
 pub(crate) use large::to_commit;

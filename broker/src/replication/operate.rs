@@ -184,7 +184,12 @@ impl Group {
         match change {
             MemberChange::Voter(_) if platform.sabotaged(Sabotage::GrowBlindly) => {}
             MemberChange::Learner(_) | MemberChange::Gone(_) if platform.sabotaged(Sabotage::ShrinkBlindly) => {}
-            MemberChange::Voter(node) => self.caught_up(node, heard)?,
+            MemberChange::Voter(node) => {
+                self.caught_up(node, heard)?;
+                if !self.is_whole(node) {
+                    return Err(Refusal::OnProbation(node));
+                }
+            }
             MemberChange::Learner(node) | MemberChange::Gone(node) => self.can_do_without(node, heard)?,
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).map_err(|_| Refusal::Busy)?;

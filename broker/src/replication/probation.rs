@@ -15,6 +15,8 @@
 //!   have the fence. Its vote in the leader's own term is the leader's.
 //! - Once it has the log up to the fence, it is whole. That is written, and does not end with the process. Until then a
 //!   restart begins with a new question.
+//! - So a learner gets no vote before that is written, which it says in its answers to heartbeats. Otherwise it could
+//!   come back on probation in a group that cannot elect a leader without it.
 //!
 //! If the cluster is new as well, there is no leader to ask: a founder is whole in all groups once it has *met* the
 //! others ([`super::founding`] has that part). Not all founders have met all others when the first leader comes about.
@@ -35,7 +37,10 @@
 //! and the group stands still, which the nodes' logs say. A group with a single voter, or two, stands still when one
 //! has lost its disk with what was in it.
 
-use raft::StateRole;
+use raft::{
+    StateRole,
+    eraftpb::{Message, MessageType},
+};
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, Sabotage, Term},
@@ -44,7 +49,7 @@ use crate::{
         founding::{Belongs, Heard},
         group::{Group, Probation, Vouched},
         host::Host,
-        wire::{Frame, Word},
+        wire::{Frame, MessageKind, WireMessage, Word},
     },
     storage::{DiskId, Record},
 };
@@ -56,6 +61,30 @@ const ASK_TICKS: u64 = 4;
 const COMPLAIN_TICKS: u64 = 200;
 
 impl Group {
+    /// Marks an answer to a heartbeat while the disk is on probation. Raft and older versions ignore the flag there.
+    pub(super) fn mark_probation(&self, message: &mut Message) {
+        if message.msg_type == MessageType::MsgHeartbeatResponse {
+            message.reject = !self.whole_written;
+        }
+    }
+
+    /// Reads a follower's mark.
+    pub(super) fn note_probation(&mut self, message: &WireMessage) {
+        if message.kind != MessageKind::HeartbeatResponse {
+            return;
+        }
+        if message.reject {
+            self.whole_followers.remove(&message.from);
+        } else {
+            self.whole_followers.insert(message.from, message.term);
+        }
+    }
+
+    /// Whether a follower could use a vote, also after a restart.
+    pub(super) fn is_whole(&self, node: NodeId) -> bool {
+        self.whole_followers.get(&node) == Some(&self.node.raft.term)
+    }
+
     /// Vouches for the new disk of a follower, as the leader; `None` if this node does not lead, or cannot yet.
     fn vouch(&mut self, node: NodeId, disk: DiskId) -> Option<Word> {
         let raft = &mut self.node.raft;
@@ -237,6 +266,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.meet();
     }
 
+    /// It is durable that the probation in these groups is over.
+    pub(super) fn wrote_whole(&mut self, ids: &[GroupId]) {
+        for id in ids {
+            if let Some(group) = self.groups.get_mut(id) {
+                group.whole_written = true;
+            }
+        }
+    }
+
     /// This node belongs to the cluster of that name; without one, to one that has begun.
     pub(super) fn settle_in(&mut self, cluster: Option<DiskId>) {
         let news = self.founding.borrow_mut().settle(cluster);
@@ -299,6 +337,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let hard_state = group.hard_state();
         tracing::info!(group = %id, "whole: this disk has all that its node may have acknowledged in {id}");
         self.gathering.records.push(Record::HardState(id, hard_state));
+        self.gathering.whole.push(id);
         self.platform.observe(Observation::Whole { group: id, index: hard_state.commit });
         self.look(id);
     }
