@@ -253,7 +253,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if group.probation.as_ref().is_some_and(|probation| !probation.lets_pass(&message)) {
             return;
         }
-        group.note_probation(&message);
+        group.note_probation(&self.platform, &message);
         forgetful::received(&mut group.node, &mut message);
         if group.has_installed(&message) {
             group.node.report_snapshot(from.0, SnapshotStatus::Finish);
@@ -292,6 +292,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     fn disconnected(&mut self, peer: NodeId) {
         for (&id, group) in self.groups.iter_mut().filter(|(_, group)| group.leads()) {
             group.node.report_unreachable(peer.0);
+            // It may come back with another disk.
+            group.whole_followers.remove(&peer);
             if !self.platform.sabotaged(Sabotage::SnapshotNeverAgain) {
                 group.node.report_snapshot(peer.0, SnapshotStatus::Failure);
             }

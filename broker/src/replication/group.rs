@@ -1,6 +1,6 @@
 //! One Raft group of this node: Raft's own state, what was told about it, and what its log weighs.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use raft::{ProgressState, RawNode, StateRole, eraftpb::Entry};
@@ -47,8 +47,8 @@ pub(crate) struct Group {
     pub(crate) probation: Option<Probation>,
     /// A restart would not find this node on probation.
     pub(crate) whole_written: bool,
-    /// The followers that have said the same of themselves, and in which term.
-    pub(crate) whole_followers: BTreeMap<NodeId, u64>,
+    /// The followers that have said the same of themselves, and when they last did.
+    pub(crate) whole_followers: BTreeMap<NodeId, Duration>,
     /// The new disks of followers that this node vouches for as the leader.
     pub(crate) vouched: BTreeMap<NodeId, Vouched>,
     /// Where the log ended when this process found it.

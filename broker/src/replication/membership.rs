@@ -51,7 +51,7 @@ pub enum Refusal {
     FollowsAlready(NodeId),
     /// Without it nobody votes.
     LastVoter(NodeId),
-    /// Without it, too few of the voters that are left answer the leader.
+    /// Without it, too few of the voters that are left answer the leader and are past their probation.
     NoMajorityWithout(NodeId),
     /// The replica lacks so many entries, or is silent: with its vote the group could do less than without.
     Behind {
@@ -93,7 +93,7 @@ impl fmt::Display for Refusal {
             Self::FollowsAlready(node) => write!(f, "{node} follows it without a vote already"),
             Self::LastVoter(node) => write!(f, "{node} is its last voter: let it grow by another node first"),
             Self::NoMajorityWithout(node) => {
-                write!(f, "without {node}, too few of its voters answer the leader")
+                write!(f, "without {node}, too few of its voters answer the leader and have its log")
             }
             Self::Behind { node, entries } => write!(f, "{node} is {entries} entries behind its leader"),
             Self::OnProbation(node) => write!(f, "{node} has not yet reported that its disk has the whole log"),

@@ -186,11 +186,13 @@ impl Group {
             MemberChange::Learner(_) | MemberChange::Gone(_) if platform.sabotaged(Sabotage::ShrinkBlindly) => {}
             MemberChange::Voter(node) => {
                 self.caught_up(node, heard)?;
-                if !self.is_whole(node) {
+                if !self.is_whole(platform, node) {
                     return Err(Refusal::OnProbation(node));
                 }
             }
-            MemberChange::Learner(node) | MemberChange::Gone(node) => self.can_do_without(node, heard)?,
+            MemberChange::Learner(node) | MemberChange::Gone(node) => {
+                self.can_do_without(node, |voter| heard(voter) && self.is_whole(platform, voter))?;
+            }
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).map_err(|_| Refusal::Busy)?;
         let (index, term) = (LogIndex(self.node.raft.raft_log.last_index()), Term(self.node.raft.term));
@@ -212,6 +214,11 @@ impl Group {
             return Err(Refusal::Behind { node, entries });
         }
         Ok(())
+    }
+
+    /// Whether a follower has said lately that it could use a vote, also after a restart.
+    fn is_whole<P: Platform>(&self, platform: &P, node: NodeId) -> bool {
+        self.whole_followers.get(&node).is_some_and(|said| platform.now().saturating_sub(*said) <= SILENCE_MAX)
     }
 
     /// Whether the voters other than `node` include a majority of themselves that hears the leader.

@@ -15,8 +15,9 @@
 //!   have the fence. Its vote in the leader's own term is the leader's.
 //! - Once it has the log up to the fence, it is whole. That is written, and does not end with the process. Until then a
 //!   restart begins with a new question.
-//! - So a learner gets no vote before that is written, which it says in its answers to heartbeats. Otherwise it could
-//!   come back on probation in a group that cannot elect a leader without it.
+//! - A node says in its answers to heartbeats whether that is written. Until it is, no change of members relies on the
+//!   node: it gets no vote, and is not counted among those who remain when another loses theirs. Otherwise the group
+//!   could come to need it for the very majority that has to vouch for it.
 //!
 //! If the cluster is new as well, there is no leader to ask: a founder is whole in all groups once it has *met* the
 //! others ([`super::founding`] has that part). Not all founders have met all others when the first leader comes about.
@@ -69,20 +70,15 @@ impl Group {
     }
 
     /// Reads a follower's mark.
-    pub(super) fn note_probation(&mut self, message: &WireMessage) {
+    pub(super) fn note_probation<P: Platform>(&mut self, platform: &P, message: &WireMessage) {
         if message.kind != MessageKind::HeartbeatResponse {
             return;
         }
         if message.reject {
             self.whole_followers.remove(&message.from);
         } else {
-            self.whole_followers.insert(message.from, message.term);
+            self.whole_followers.insert(message.from, platform.now());
         }
-    }
-
-    /// Whether a follower could use a vote, also after a restart.
-    pub(super) fn is_whole(&self, node: NodeId) -> bool {
-        self.whole_followers.get(&node) == Some(&self.node.raft.term)
     }
 
     /// Vouches for the new disk of a follower, as the leader; `None` if this node does not lead, or cannot yet.
