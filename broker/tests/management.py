@@ -24,6 +24,8 @@ from selenium.webdriver.chrome.options import Options
 from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 
+from ports import free_ports
+
 NODES = ("n1", "n2", "n3")
 PATIENCE = 30
 # A name that a page must not take for its own.
@@ -38,14 +40,6 @@ def until(what, found):
             return answer
         time.sleep(0.1)
     sys.exit(f"waited {PATIENCE} s for {what}")
-
-
-def free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [it.getsockname()[1] for it in sockets]
-    for it in sockets:
-        it.close()
-    return ports
 
 
 class Cluster:

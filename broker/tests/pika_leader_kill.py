@@ -12,7 +12,6 @@ import functools
 import pathlib
 import re
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
@@ -20,6 +19,8 @@ import threading
 import time
 
 import pika
+
+from ports import free_ports
 
 QUEUE = "orders"
 NODES = ("n1", "n2", "n3")
@@ -239,16 +240,6 @@ def wait_for(condition, timeout, otherwise):
         if time.monotonic() > deadline:
             raise Failed(f"{otherwise} after {timeout} s")
         time.sleep(0.05)
-
-
-def free_ports(count):
-    sockets = [socket.socket() for _ in range(count)]
-    for free in sockets:
-        free.bind(("127.0.0.1", 0))
-    ports = [free.getsockname()[1] for free in sockets]
-    for free in sockets:
-        free.close()
-    return ports
 
 
 def run(cluster, count):

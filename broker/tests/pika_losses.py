@@ -24,7 +24,8 @@ import time
 
 import pika
 
-from pika_leader_kill import Cluster, Failed, free_ports
+from pika_leader_kill import Cluster, Failed
+from ports import free_ports
 
 FOUNDERS = ("n1", "n2", "n3")
 LATER = ("n4", "n5")
@@ -196,8 +197,10 @@ def main():
             cluster = GrowingCluster(arguments.warren.resolve(), pathlib.Path(folder))
             try:
                 SCENES[name](cluster)
-            except Failed as failure:
-                print(f"FAILED {name}: {failure}", file=sys.stderr)
+            except (Failed, pika.exceptions.AMQPError, subprocess.CalledProcessError) as failure:
+                for log in filter(pathlib.Path.exists, map(cluster.log, FOUNDERS + LATER)):
+                    print(f"--- the end of {log.name}", *log.read_text().splitlines()[-40:], sep="\n", file=sys.stderr)
+                print(f"FAILED {name}: {failure!r}", file=sys.stderr)
                 return 1
             finally:
                 cluster.stop()

@@ -24,7 +24,8 @@ import uuid
 import pika
 from pika.exceptions import ChannelClosedByBroker, ConnectionClosedByBroker
 
-from pika_leader_kill import NODES, Cluster, Failed, free_ports
+from pika_leader_kill import NODES, Cluster, Failed
+from ports import free_ports
 
 PATIENCE = 20
 

@@ -20,7 +20,7 @@ import time
 import pika
 
 from http_calls import KEDA, TERRAFORM, answer
-from pika_leader_kill import free_ports
+from ports import free_ports
 
 RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 PATIENCE = 120
