@@ -13,7 +13,10 @@ mod venue;
 mod verdict;
 
 use std::{
-    sync::atomic::AtomicBool,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -45,6 +48,9 @@ use crate::{
     sim::{self, LogLine, Packet, SimError, TraceEvent},
 };
 pub(crate) use warren::text::quoted;
+
+/// The real time that one tick may take. They take microseconds, and seconds where hundreds of megabytes move at once.
+const TICK_PATIENCE: Duration = Duration::from_secs(60);
 
 /// What the command line may change of a scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,20 +93,9 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     scenario.sabotage = options.sabotage.or(scenario.sabotage);
     scenario.run.client = options.client.unwrap_or(scenario.run.client);
     let scenario = scenario.drawn_by_swarm(seed);
-    let played = release_of(&scenario).map_err(SimError::Release).and_then(|_| {
-        sim::run_isolated(seed, || {
-            let play = || stage::play(&scenario, seed, options, stop, progress);
-            if options.log {
-                let (mut played, log) = sim::listen(play);
-                played.log = log;
-                let zero = played.load_began;
-                played.log.iter_mut().for_each(|line| line.at = line.at.since(zero));
-                (played, thread_cpu())
-            } else {
-                (play(), thread_cpu())
-            }
-        })
-    });
+    let played = release_of(&scenario)
+        .map_err(SimError::Release)
+        .and_then(|_| play_watched(scenario.clone(), seed, *options, stop, progress));
     let (played, cpu) = played.unwrap_or_else(|error| (Played { failure: Some(error), ..Played::default() }, None));
     progress.enter(Phase::Judging);
     let mut output = judge(&scenario, seed, options, played);
@@ -108,6 +103,38 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     output
+}
+
+/// Plays on a thread that can be left behind. So it borrows nothing: `stop` and `progress` are passed on.
+fn play_watched(
+    scenario: Scenario,
+    seed: u64,
+    options: RunOptions,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> Result<(Played, Option<Duration>), SimError> {
+    let own = Arc::new((AtomicBool::new(false), Progress::default()));
+    let pass_on = || {
+        own.0.store(stop.load(Ordering::Relaxed), Ordering::Relaxed);
+        progress.set_virtual_time(own.1.virtual_time());
+        progress.enter(own.1.phase());
+    };
+    let theirs = Arc::clone(&own);
+    let simulate = move || {
+        let play = || stage::play(&scenario, seed, &options, &theirs.0, &theirs.1);
+        if !options.log {
+            return (play(), thread_cpu());
+        }
+        let (mut played, log) = sim::listen(play);
+        played.log = log;
+        let zero = played.load_began;
+        played.log.iter_mut().for_each(|line| line.at = line.at.since(zero));
+        (played, thread_cpu())
+    };
+    pass_on();
+    let played = sim::run_watched(seed, TICK_PATIENCE, simulate, pass_on);
+    pass_on();
+    played
 }
 
 /// The record of a history from elsewhere, judged as a run of `scenario` is.

@@ -1,6 +1,6 @@
 //! One simulation, one fresh thread: nothing that an earlier run left in a thread-local can reach the next.
 
-use std::{any::Any, thread};
+use std::{any::Any, io, thread};
 
 use super::{SimError, entropy};
 
@@ -13,18 +13,28 @@ const STACK_BYTES: usize = 16 << 20;
 /// A panic of `f` as [`SimError::Panic`]; [`SimError::EntropyNotLinked`] if the clocks could not be replaced.
 pub fn run_isolated<R: Send>(seed: u64, f: impl FnOnce() -> R + Send) -> Result<R, SimError> {
     thread::scope(|scope| {
-        let body = move || {
-            let _entered = entropy::enter(seed)?;
-            Ok(f())
-        };
-        let thread = thread::Builder::new()
-            .name(format!("simulation-{seed}"))
-            .stack_size(STACK_BYTES)
-            .spawn_scoped(scope, body)
-            .map_err(|error| SimError::Engine(format!("cannot start a thread: {error}")))?;
-        thread.join().unwrap_or_else(|panic| {
-            Err(SimError::Panic { machine: None, task: "simulation", message: panic_message(&*panic) })
-        })
+        joined(builder(seed).spawn_scoped(scope, move || entered(seed, f)).map_err(no_thread)?.join())
+    })
+}
+
+pub(super) fn builder(seed: u64) -> thread::Builder {
+    thread::Builder::new().name(format!("simulation-{seed}")).stack_size(STACK_BYTES)
+}
+
+pub(super) fn no_thread(error: io::Error) -> SimError {
+    SimError::Engine(format!("cannot start a thread: {error}"))
+}
+
+/// Runs `f` on the calling thread, which is fresh, with the clocks and entropy of `seed`.
+pub(super) fn entered<R>(seed: u64, f: impl FnOnce() -> R) -> Result<R, SimError> {
+    let _entered = entropy::enter(seed)?;
+    Ok(f())
+}
+
+/// What a simulation's thread has returned, or its panic.
+pub(super) fn joined<R>(ended: thread::Result<Result<R, SimError>>) -> Result<R, SimError> {
+    ended.unwrap_or_else(|panic| {
+        Err(SimError::Panic { machine: None, task: "simulation", message: panic_message(&*panic) })
     })
 }
 

@@ -27,9 +27,10 @@ mod platform;
 mod processor;
 mod shared_host;
 mod trace;
+mod watchdog;
 mod world;
 
-use std::{future::Future, pin::Pin};
+use std::{future::Future, pin::Pin, time::Duration};
 
 pub use bare::BareTraffic;
 pub use chaos::ChaosCount;
@@ -42,6 +43,7 @@ pub use net::{Bandwidth, Fate, LinkCounters, Packet, Reorder, SimListener, SimSt
 pub use platform::SimPlatform;
 pub use processor::ProcessorCounters;
 pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
+pub use watchdog::run_watched;
 pub use world::{ObservationSink, World, WorldConfig};
 
 /// A future of a process.
@@ -57,6 +59,9 @@ pub enum SimError {
     /// A task panicked.
     #[error("{} panicked in task `{task}`: {message}", machine.as_deref().unwrap_or("the simulation"))]
     Panic { machine: Option<String>, task: &'static str, message: String },
+    /// A tick did not end.
+    #[error("virtual time has stood still for {waited:?} of real time, probably in an endless loop; {last} ran last")]
+    Stuck { waited: Duration, last: String },
     /// The engine failed.
     #[error("the simulation engine failed: {0}")]
     Engine(String),

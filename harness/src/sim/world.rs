@@ -272,6 +272,7 @@ impl World {
         let mut sim = self.0.sim.borrow_mut();
         let stepped = catch_unwind(AssertUnwindSafe(|| sim.step().map_err(|error| error.to_string())));
         self.0.shared.set_clock(sim.elapsed().as_nanos() as u64);
+        super::watchdog::ticked();
         if let Some(failure) = &*self.0.shared.failure.borrow() {
             return Err(failure.clone());
         }

@@ -36,6 +36,7 @@ mod swarm;
 mod sweep;
 mod tell;
 mod triggers;
+mod watchdog;
 mod words;
 mod workspace;
 

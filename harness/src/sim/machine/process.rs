@@ -14,7 +14,7 @@ use std::{
 use tokio::{sync::Notify, task::AbortHandle};
 
 use super::{
-    super::{LocalBoxFuture, SimError, isolate::panic_message, log, processor::Turn},
+    super::{LocalBoxFuture, SimError, isolate::panic_message, log, processor::Turn, watchdog::TaskLabel},
     Machine,
 };
 
@@ -80,7 +80,8 @@ impl Process {
             turn: Rc::default(),
         });
         self.tasks.borrow_mut().insert(number, Rc::clone(&task));
-        let shell = Shell { process: Rc::clone(self), number, name, task: Rc::clone(&task) };
+        let label = TaskLabel::new(self.machine.id, &self.machine.name, name);
+        let shell = Shell { process: Rc::clone(self), number, name, label, task: Rc::clone(&task) };
         #[expect(clippy::disallowed_methods, reason = "this is the platform's spawn")]
         let handle = tokio::task::spawn_local(shell).abort_handle();
         task.abort.get_or_init(|| handle).clone()
@@ -113,6 +114,7 @@ struct Shell {
     process: Rc<Process>,
     number: u64,
     name: &'static str,
+    label: TaskLabel,
     task: Rc<Task>,
 }
 
@@ -145,6 +147,7 @@ impl Future for Shell {
         machine.counters.set(counters);
         let mut slot = self.task.future.borrow_mut();
         let Some(future) = slot.as_mut() else { return Poll::Ready(()) };
+        self.label.runs();
         log::speaks(machine.id, machine.now());
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
         match polled {

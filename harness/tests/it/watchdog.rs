@@ -1,0 +1,85 @@
+//! A simulation whose time stands still is given up, with the task that held it up; any other runs to its end.
+
+use std::{
+    hint,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::Poll,
+    time::Duration,
+};
+
+use ferret::sim::{SimError, WorldConfig, run_watched};
+use warren::platform::Platform;
+
+use crate::{machine, millis, run, seconds, world};
+
+/// Runs a machine `a` that, after a virtual second, goes round a loop while `stuck` is set: with or without yielding.
+fn looping(stuck: bool, yields: bool, patience: Duration) -> Result<(), SimError> {
+    let stuck = Arc::new(AtomicBool::new(stuck));
+    let theirs = Arc::clone(&stuck);
+    let simulate = move || {
+        let world = world(WorldConfig::default());
+        machine(&world, "idle", async |platform| platform.sleep(seconds(60)).await);
+        machine(&world, "a", move |platform| {
+            let stuck = Arc::clone(&theirs);
+            async move {
+                platform.sleep(seconds(1)).await;
+                while stuck.load(Ordering::Relaxed) {
+                    if yields {
+                        let mut polled = false;
+                        std::future::poll_fn(|context| {
+                            context.waker().wake_by_ref();
+                            if std::mem::replace(&mut polled, true) { Poll::Ready(()) } else { Poll::Pending }
+                        })
+                        .await;
+                    }
+                    hint::spin_loop();
+                }
+            }
+        });
+        run(&world, millis(1_500));
+    };
+    let result = run_watched(1, patience, simulate, || {});
+    stuck.store(false, Ordering::Relaxed);
+    result
+}
+
+#[test]
+fn an_endless_loop_is_given_up_with_the_name_of_its_machine_whether_it_yields_or_not() {
+    for yields in [false, true] {
+        let Err(SimError::Stuck { last, .. }) = looping(true, yields, seconds(3)) else { panic!("it is stuck") };
+        assert!(last.starts_with("task `") && last.ends_with("` of a"), "{last}");
+    }
+}
+
+#[test]
+fn the_same_run_without_the_loop_ends() {
+    assert_eq!(looping(false, false, seconds(60)), Ok(()));
+}
+
+#[test]
+fn a_run_may_take_longer_than_the_patience_while_its_ticks_end() {
+    let enough = Arc::new(AtomicBool::new(false));
+    let theirs = Arc::clone(&enough);
+    let simulate = move || {
+        let world = world(WorldConfig::default());
+        while !theirs.load(Ordering::Relaxed) {
+            run(&world, millis(1));
+        }
+    };
+    // Each look counts as 20 ms.
+    let mut looks = 0;
+    let result = run_watched(1, seconds(3), simulate, || {
+        looks += 1;
+        enough.store(looks > 160, Ordering::Relaxed);
+    });
+    assert_eq!(result, Ok(()));
+}
+
+#[test]
+fn a_panic_is_reported_as_one() {
+    let result = run_watched(1, seconds(60), || -> u8 { panic!("on purpose") }, || {});
+    assert_eq!(result, Err(SimError::Panic { machine: None, task: "simulation", message: "on purpose".into() }));
+}
