@@ -335,13 +335,7 @@ impl<P: Platform> Channel<P> {
                 result.map_err(|error| error.caused_by(&method))
             }
             Request::Publish(publish, content) => {
-                let result = match &mut self.transaction {
-                    Some(transaction) => {
-                        transaction.publish(&publish, content, barrier);
-                        Ok(())
-                    }
-                    None => self.publish(&publish, content, barrier).await,
-                };
+                let result = self.publish(&publish, content, barrier).await;
                 result.map(|()| Flow::Continue).map_err(|error| caused_by_publish(error, publish))
             }
             Request::ConnectionEnds => Ok(Flow::End(End::WithConnection)),

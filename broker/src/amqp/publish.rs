@@ -33,6 +33,14 @@ const BEHIND: &str = "a queue has not caught up with what was published to it";
 const LOW_ON_MEMORY: &str = "low on memory";
 const LOW_ON_DISK: &str = "low on disk";
 
+/// A message that is accepted, with the queues that it goes to.
+#[derive(Debug)]
+pub(super) struct Routed {
+    content: Content,
+    addressing: Addressing,
+    pub(super) groups: Vec<GroupId>,
+}
+
 impl<P: Platform> Channel<P> {
     /// `barrier`: the first one to begin after the publish had arrived.
     pub(super) async fn publish(
@@ -61,9 +69,20 @@ impl<P: Platform> Channel<P> {
         }
         addressing.direct_replies(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
         self.wait_for_room().await;
-        let Some(mut groups) = self.route(publish, &addressing, barrier).await? else {
+        let Some(groups) = self.route(publish, &addressing, barrier).await? else {
             return Err(Refusal::no_exchange(&self.full_name(exchange)).into());
         };
+        let routed = Routed { content, addressing, groups };
+        match &mut self.transaction {
+            Some(transaction) => transaction.publish(publish, routed, &self.parts.server.cluster.meta()),
+            None => self.submit_routed(publish, routed),
+        }
+        Ok(())
+    }
+
+    /// Hands the message to its queues, or back to its publisher.
+    pub(super) fn submit_routed(&mut self, publish: &Publish, Routed { mut content, addressing, mut groups }: Routed) {
+        let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
         self.count_publish(&groups, publish.mandatory);
         tamper::routed(self.cluster(), || self.full_name(exchange), routing_key, &addressing, &mut groups);
         tamper::published(self.cluster(), self.parts.server.config.frame_max, &mut groups, &mut content);
@@ -110,7 +129,6 @@ impl<P: Platform> Channel<P> {
                 confirms.refuse_latest();
             }
         }
-        Ok(())
     }
 
     /// Whether dead letters of the queue go by all keys that they came with.
@@ -199,7 +217,7 @@ impl<P: Platform> Channel<P> {
 
     /// Leaves out queues of other nodes' clients that are gone, although the metadata has them still, if whoever
     /// publishes wants to know.
-    async fn living(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
+    pub(super) async fn living(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
         for group in groups.clone() {
             // It settles nothing. A count would be a use, and keep the queue from expiring.
             let probe = Operation::Settle { channel: self.parts.id, messages: Vec::new(), settle: Settle::Ack };
@@ -216,7 +234,7 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Takes no more requests while the node is short of memory or disk.
-    async fn wait_for_room(&mut self) {
+    pub(super) async fn wait_for_room(&mut self) {
         let (cluster, config) = (self.cluster().clone(), &self.parts.server.config);
         let enough = config.contents_alarm();
         if let Some(shortage) = cluster.shortage(config.contents_max) {

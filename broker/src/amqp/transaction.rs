@@ -2,32 +2,47 @@
 //!
 //! As in RabbitMQ, a commit is atomic for each queue's order and not over several queues: who crashes in the middle of
 //! one leaves a part of it. It is answered once every queue has what was published to it and settled there.
+//!
+//! A publish is checked and routed when it arrives, also as in RabbitMQ. So one that is refused ends the channel before
+//! anything of its transaction has taken effect, and bindings that change before the commit change nothing.
 
 use amq_protocol::protocol::{AMQPClass, basic::Publish, tx};
 
 use super::{
     channel::Channel,
     confirm::Confirms,
-    content::Content,
     error::{AmqpError, ReplyCode},
+    publish::Routed,
     unacked::Taken,
 };
 use crate::{
     platform::{Platform, Sabotage},
     queue::Settle,
+    routing::MetaState,
 };
 
 /// What a transactional channel has gathered.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// Each with the first barrier that begins after it had arrived.
-    publishes: Vec<(Publish, Content, u64)>,
+    publishes: Vec<Gathered>,
     settles: Vec<(Taken, Settle)>,
 }
 
+/// A publish that waits for the commit.
+#[derive(Debug)]
+struct Gathered {
+    publish: Publish,
+    /// Of its queues, only those that the metadata does not know are left in here.
+    routed: Routed,
+    /// The others, by name: one may be deleted and declared again before the commit.
+    queues: Vec<String>,
+}
+
 impl Transaction {
-    pub(super) fn publish(&mut self, publish: &Publish, content: Content, barrier: u64) {
-        self.publishes.push((publish.clone(), content, barrier));
+    pub(super) fn publish(&mut self, publish: &Publish, mut routed: Routed, meta: &MetaState) {
+        let queues = routed.groups.iter().filter_map(|group| Some(meta.queue_of(*group)?.0.to_owned())).collect();
+        routed.groups.retain(|group| meta.queue_of(*group).is_none());
+        self.publishes.push(Gathered { publish: publish.clone(), routed, queues });
     }
 
     pub(super) fn settle(&mut self, taken: Taken, settle: Settle) {
@@ -92,9 +107,19 @@ impl<P: Platform> Channel<P> {
         Ok(())
     }
 
-    async fn publish_all(&mut self, publishes: Vec<(Publish, Content, u64)>) -> Result<(), AmqpError> {
-        for (publish, content, barrier) in publishes {
-            self.publish(&publish, content, barrier).await?;
+    async fn publish_all(&mut self, publishes: Vec<Gathered>) -> Result<(), AmqpError> {
+        // A queue that seems gone, or lives on another node alone, may have a successor that is not known here yet.
+        let cluster = self.cluster().clone();
+        let is_certain =
+            |name: &String| cluster.meta().queue(name).is_some_and(|queue| !cluster.is_foreign(queue.group));
+        if !publishes.iter().flat_map(|gathered| &gathered.queues).all(is_certain) {
+            self.meanwhile(cluster.catch_up()).await;
+        }
+        for Gathered { publish, mut routed, queues } in publishes {
+            self.wait_for_room().await;
+            routed.groups.extend(queues.iter().filter_map(|name| Some(self.cluster().meta().queue(name)?.group)));
+            routed.groups = self.living(&publish, routed.groups).await;
+            self.submit_routed(&publish, routed);
         }
         let waits = !self.cluster().platform().sabotaged(Sabotage::CommitUnawaited);
         while waits && self.confirms.as_ref().is_some_and(Confirms::is_waiting) {
