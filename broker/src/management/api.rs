@@ -70,6 +70,9 @@ impl<P: Platform> Management<P> {
             }
             ("POST", ["definitions", vhost @ ..]) if vhost.len() < 2 => {
                 let definitions = Definitions::of(asked.json()?, vhost.first().copied())?;
+                for user in definitions.user_names() {
+                    self.keep_rights(user).await?;
+                }
                 match definitions.apply(&self.cluster, false).await {
                     Ok(()) => Ok(Answer::status(StatusCode::NO_CONTENT)),
                     Err(refusal) => Err(Answer::bad_request(refusal.text)),

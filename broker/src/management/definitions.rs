@@ -148,6 +148,11 @@ impl Definitions {
         !self.list("users").is_empty()
     }
 
+    /// The users that it makes or changes.
+    pub(super) fn user_names(&self) -> impl Iterator<Item = &str> {
+        self.list("users").iter().filter(|_| self.vhost.is_none()).filter_map(|user| user["name"].as_str())
+    }
+
     /// The virtual hosts that the file speaks of and does not make.
     fn other_vhosts(&self) -> BTreeSet<String> {
         let items = OF_VHOSTS.into_iter().flat_map(|list| self.list(list));

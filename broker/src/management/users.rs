@@ -96,15 +96,16 @@ impl<P: Platform> Management<P> {
         short(name)?;
         let user = user(&asked.json()?)?.user(&self.cluster).await;
         let known = self.server.has_user(name);
-        if known && self.cluster.meta().access().user(name).is_none() {
-            self.keep_rights(name).await?;
-        }
+        self.keep_rights(name).await?;
         self.change_access(AccessChange::User { name: name.to_owned(), user: Some(user) }).await?;
         Ok(created(!known))
     }
 
     /// A user of the nodes' settings may do everything, and still may after its password or tags were changed here.
-    async fn keep_rights(&self, user: &str) -> Result<(), Answer> {
+    pub(super) async fn keep_rights(&self, user: &str) -> Result<(), Answer> {
+        if !self.server.has_user(user) || self.cluster.meta().access().user(user).is_some() {
+            return Ok(());
+        }
         let vhosts: Vec<String> = self.cluster.meta().vhosts().map(str::to_owned).collect();
         for vhost in vhosts {
             let permission = Some(everything());

@@ -321,6 +321,23 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
 }
 
 #[test]
+fn an_import_takes_no_permission_away_from_a_user_of_the_nodes_settings() {
+    with_cluster(async |cluster| {
+        let definitions = json!({
+            "vhosts": [{"name": "shop"}, {"name": "other"}],
+            "users": [{"name": "guest", "password": "guest", "tags": ["administrator"]}],
+            "permissions": [{"user": "guest", "vhost": "shop", "configure": "", "write": "", "read": ".*"}],
+        });
+        assert_eq!(cluster.ask(1, "POST /api/definitions", &definitions).await, (204, Json::Null));
+        let expected = json!([
+            {"user": "guest", "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"},
+            {"user": "guest", "vhost": "shop", "configure": "", "write": "", "read": ".*"},
+        ]);
+        assert_eq!(cluster.get(1, "permissions").await, expected);
+    });
+}
+
+#[test]
 fn users_do_what_they_may_over_amqp_and_http() {
     with_cluster(async |cluster| {
         let app = json!({"password": "secret", "tags": "management"});
