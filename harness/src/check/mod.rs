@@ -158,7 +158,16 @@ impl Invariant {
         }
     }
 
+    /// People look for `delivery-count` under the name of the queue's setting, too.
+    const DELIVERY_LIMIT: &str = "delivery-limit";
+
+    /// All that [`Self::from_name`] takes.
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        Self::ALL.into_iter().map(Self::name).chain([Self::DELIVERY_LIMIT])
+    }
+
     pub fn from_name(name: &str) -> Option<Self> {
+        let name = if name == Self::DELIVERY_LIMIT { Self::DeliveryCount.name() } else { name };
         Self::ALL.into_iter().find(|invariant| invariant.name() == name)
     }
 

@@ -205,3 +205,24 @@ impl Comparison {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::scenario::Scenario;
+
+    #[test]
+    fn the_invariant_of_delivery_counts_is_also_found_by_the_name_of_their_limit() {
+        let text = r#"
+version = 1
+name = "limit"
+run = { duration = "1s" }
+cluster = { nodes = 1 }
+queues = [{ name = "orders", delivery-limit = 3 }]
+publishers = [{ name = "pub", queue = "orders", rate = 1 }]
+expect = { invariants = ["delivery-limit"] }
+"#;
+        let scenario = Scenario::parse("limit.toml", text).expect("the scenario is valid");
+        assert_eq!(scenario.expect.invariants, BTreeSet::from([Invariant::DeliveryCount]));
+    }
+}

@@ -264,9 +264,8 @@ pub(crate) mod names {
         StopName, "way to end a node", vec!["kill", "stop"];
         FreezeName, "kind of freeze", vec!["both", "wall"];
         SwarmKindName, "fault", SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
-        InvariantName, "invariant", Invariant::ALL.into_iter().map(Invariant::name).collect();
-        InvariantOrAll, "invariant",
-            std::iter::once("all").chain(Invariant::ALL.into_iter().map(Invariant::name)).collect();
+        InvariantName, "invariant", Invariant::names().collect();
+        InvariantOrAll, "invariant", std::iter::once("all").chain(Invariant::names()).collect();
         InvariantOrPanic, "invariant",
             std::iter::once(PANIC).chain(Invariant::ALL.into_iter().map(Invariant::name)).collect();
         SometimesName, "thing that may happen", Sometimes::ALL.into_iter().map(Sometimes::name).collect();
