@@ -73,5 +73,69 @@ def check_blind_copies(cluster):
     assert "hidden" not in str(headers(channel, "archive"))
 
 
+def reject_all(channel, queue, count):
+    for _ in range(count):
+        channel.basic_publish("", queue, b"")
+    tags = [until("a message", lambda: channel.basic_get(queue)[0]).delivery_tag for _ in range(count)]
+    channel.basic_nack(tags[-1], multiple=True, requeue=False)
+
+
+def check_exclusive_source(cluster):
+    """What an exclusive queue has given up arrives after its connection has ended, and its name is free meanwhile."""
+    channel = cluster.connect("n1").channel()
+    channel.queue_declare("after", durable=True, arguments={"x-max-length": 300, "x-overflow": "reject-publish"})
+    arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "after"}
+    for name in ("mine", "mine", ""):
+        owner = cluster.connect("n2").channel()
+        reject_all(owner, owner.queue_declare(name, exclusive=True, arguments=arguments).method.queue, 200)
+        owner.connection.close()
+    for _ in range(2):
+        until("a full queue", lambda: ready(channel, "after") == 300)
+        assert channel.queue_purge("after").method.message_count == 300
+
+
+def check_route_removed(cluster):
+    """What was rejected before an exchange or a binding on its way goes is routed as things were."""
+    channel = cluster.connect("n3").channel()
+    channel.queue_declare("before", durable=True, arguments={"x-dead-letter-exchange": "first"})
+    channel.queue_declare("behind", durable=True)
+    for remove in (
+        lambda it: it.exchange_delete("first"),
+        lambda it: it.exchange_delete("second"),
+        lambda it: it.exchange_unbind("second", "first", "key"),
+        lambda it: it.queue_unbind("behind", "second", "key"),
+    ):
+        for other_channel in (False, True):
+            for exchange in ("first", "second"):
+                channel.exchange_declare(exchange, "fanout")
+            channel.exchange_bind("second", "first", "key")
+            channel.queue_bind("behind", "second", "key")
+            worker = channel.connection.channel()
+            reject_all(worker, "before", 100)
+            if other_channel:
+                worker.close()
+            remove(channel if other_channel else worker)
+            assert channel.queue_purge("behind").method.message_count == 100
+
+
+def check_default_limit(cluster):
+    """What the default delivery limit gives up waits for a route; under a limit that was asked for it is dropped."""
+    channel = cluster.connect("n1").channel()
+    for name, limit in (("unasked", {}), ("asked", {"x-delivery-limit": 20})):
+        arguments = {"x-queue-type": "quorum", "x-dead-letter-exchange": "not-yet"} | limit
+        channel.queue_declare(name, durable=True, arguments=arguments)
+        channel.basic_publish("", name, name.encode())
+        for _ in range(21):
+            channel.basic_nack(until("the message", lambda: channel.basic_get(name)[0]).delivery_tag)
+    warning = "queue 'unasked' in vhost '/' have no route"
+    until("the warning", lambda: any(warning in cluster.plain_log(node) for node in NODES))
+    # It waits for the queue's dead letters.
+    channel.queue_delete("asked")
+    channel.exchange_declare("not-yet", "fanout")
+    channel.queue_declare("at-last", durable=True)
+    channel.queue_bind("at-last", "not-yet")
+    assert (got(channel, "at-last"), ready(channel, "at-last")) == (b"unasked", 0)
+
+
 if __name__ == "__main__":
     main(globals())

@@ -83,6 +83,16 @@ def check_delayed(cluster):
     channel.queue_delete(queue)
 
 
+def check_stream_offset(cluster):
+    """A consumer that takes the queue for a stream is refused; an argument of its own is not."""
+    connection = cluster.connect("n1")
+    queue = connection.channel().queue_declare("", exclusive=True).method.queue
+    for argument, expected in (("x-stream-offset", 406), ("x-own", None)):
+        consume = lambda channel: channel.basic_consume(queue, print, arguments={argument: "first"})
+        assert closed_with(connection.channel(), consume) == expected
+    connection.close()
+
+
 def check_no_prefetch(cluster):
     """A consumer without a prefetch gets all there is, acked or not, and leaves something for one that comes later."""
     channel = cluster.connect("n1").channel()

@@ -36,6 +36,9 @@ const ACQUIRED_COUNT_HEADER: &str = "x-acquired-count";
 /// RabbitMQ's consumer priority. Arguments that a broker does not know change nothing.
 const PRIORITY_ARGUMENT: &str = "x-priority";
 
+/// Its consumer expects messages to stay in the queue once they are acked, so it is refused.
+const STREAM_OFFSET_ARGUMENT: &str = "x-stream-offset";
+
 /// The queue that does not exist: who consumes from it gets the replies to what its channel publishes.
 pub(super) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
@@ -117,6 +120,11 @@ impl<P: Platform> Channel<P> {
         let in_use = || AmqpError::new(ReplyCode::AccessRefused, format!("queue {} in exclusive use", Named(&name)));
         if consume.exclusive && self.cluster().serves_single(queue.group) {
             return Err(in_use());
+        }
+        if consume.arguments.inner().contains_key(STREAM_OFFSET_ARGUMENT) {
+            let text =
+                format!("invalid arg '{STREAM_OFFSET_ARGUMENT}' for queue {}: Warren has no streams", Named(&name));
+            return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         }
         let priority = match consume.arguments.inner().get(PRIORITY_ARGUMENT) {
             None => 0,

@@ -2,7 +2,8 @@
 //!
 //! The leader of a queue does it, or the node that a transient one lives on. A message leaves its queue only once all
 //! that it is routed to have it: whoever leads next sends again what was under way, so it may come twice, never not at
-//! all. One that is routed nowhere is gone, unless its queue asks for the strategy `at-least-once` by name.
+//! all. One that is routed nowhere is gone, unless its queue asks for the strategy `at-least-once` by name, or it
+//! was given up by the default delivery limit, which nobody asked for.
 
 mod progress;
 
@@ -25,7 +26,7 @@ use super::{
 use crate::{
     cluster::{ChannelEvent, Cluster, GENERATED},
     platform::{GroupId, Platform, Sabotage},
-    queue::{MessageNumber, Operation, Outcome, Overflow},
+    queue::{MessageNumber, Operation, Outcome, Overflow, Reason},
     routing::{Named, Value, full_name, split},
 };
 
@@ -121,7 +122,7 @@ impl<P: Platform> Forwarder<'_, P> {
             let properties = codec::decode_properties(&forwarded.message.properties).unwrap_or_default();
             let (delay, priority) = (asked(&properties), properties.priority().unwrap_or(0));
             let targets = targets(cluster, vhost, &forwarded, &properties).await;
-            if targets.is_none() && self.waits_for_routes() {
+            if targets.is_none() && self.waits_for_routes(letter.reason) {
                 self.progress.keep_unrouted(letter.number, cluster.platform().now());
                 if !std::mem::replace(&mut self.warned, true) {
                     tracing::warn!("dead letters of queue {} have no route: they wait for one", Named(&name));
@@ -139,12 +140,14 @@ impl<P: Platform> Forwarder<'_, P> {
         }
     }
 
-    fn waits_for_routes(&self) -> bool {
+    fn waits_for_routes(&self, reason: Reason) -> bool {
         let meta = self.cluster.meta();
         meta.queue_of(self.group).is_some_and(|(name, queue)| {
             let (vhost, name) = split(name);
             let arguments = meta.policies().applied(vhost, name, &queue.spec.arguments);
             arguments.get("x-dead-letter-strategy").and_then(Value::as_text) == Some("at-least-once")
+                || reason == Reason::DeliveryLimit
+                    && meta.policies().limits_by_default(vhost, name, &queue.spec.arguments)
         })
     }
 

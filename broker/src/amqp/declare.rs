@@ -64,6 +64,7 @@ impl<P: Platform> Channel<P> {
                 let exchange = self.full_name(unbind.exchange.as_str());
                 let arguments = arguments(&unbind.arguments);
                 let binding = Binding { to: Destination::Queue(queue), routing_key, arguments };
+                self.let_letters_pass(&exchange).await;
                 self.change_meta(MetaOperation::Unbind { exchange, binding }).await?;
                 self.reply_queue(QueueMethod::UnbindOk(queue::UnbindOk {}));
                 Ok(())
@@ -262,7 +263,7 @@ impl<P: Platform> Channel<P> {
         };
         let ready = match self.end_queue(group, delete).await {
             Some(Outcome::InUse) => return refused("in use"),
-            Some(Outcome::NotEmpty) => return refused("is not empty"),
+            Some(Outcome::NotEmpty) => return refused("not empty"),
             Some(Outcome::Deleted { ready }) => ready,
             // Nobody can count them.
             _ => 0,
@@ -312,7 +313,7 @@ impl<P: Platform> Channel<P> {
             tokio::select! {
                 biased;
                 () = cluster.letters_sent(group) => {}
-                () = patience => {}
+                () = patience => tracing::warn!("queue {} is deleted while dead letters still wait in it", Named(name)),
             }
         };
         if !self.cluster().platform().sabotaged(Sabotage::DeleteTakesLetters) {

@@ -26,6 +26,7 @@ impl<P: Platform> Channel<P> {
             ExchangeMethod::Delete(delete) => {
                 self.permit(Right::Configure, Kind::Exchange, delete.exchange.as_str()).await?;
                 let (name, if_unused) = (self.full_name(delete.exchange.as_str()), delete.if_unused);
+                self.let_letters_pass(&name).await;
                 self.change_meta(MetaOperation::DeleteExchange { name, if_unused }).await?;
                 self.reply_unless(delete.nowait, ExchangeMethod::DeleteOk(exchange::DeleteOk {}));
                 Ok(())
@@ -50,6 +51,7 @@ impl<P: Platform> Channel<P> {
                     routing_key: routing_key.to_string(),
                     arguments: arguments(table),
                 };
+                self.let_letters_pass(&exchange).await;
                 self.change_meta(MetaOperation::Unbind { exchange, binding }).await?;
                 self.reply_unless(*nowait, ExchangeMethod::UnbindOk(exchange::UnbindOk {}));
                 Ok(())

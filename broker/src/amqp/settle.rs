@@ -18,6 +18,9 @@ use crate::{
 /// How long a get waits for the dead letters of the same channel.
 const LETTERS_PATIENCE: Duration = Duration::from_millis(100);
 
+/// How long the end of a binding or an exchange waits for dead letters on their way through it.
+const PASSAGE_PATIENCE: Duration = Duration::from_secs(5);
+
 impl<P: Platform> Channel<P> {
     pub(super) fn ack(&mut self, ack: &basic::Ack) -> Result<(), AmqpError> {
         let one = self.cluster().platform().sabotaged(Sabotage::AckNamesOne);
@@ -105,6 +108,26 @@ impl<P: Platform> Channel<P> {
                 Err(AmqpError::new(ReplyCode::InternalError, text))
             }
         }
+    }
+
+    /// Before `exchange` loses a binding, or goes: what was given up until now is routed as things were then, as in
+    /// RabbitMQ, where that is one step. A target that takes nothing holds the change up for a while only.
+    pub(super) async fn let_letters_pass(&mut self, exchange: &str) {
+        let (cluster, given_up) = (self.cluster().clone(), self.given_up.clone());
+        let passed = async {
+            for (group, sequence) in given_up {
+                cluster.applied(group, sequence).await;
+            }
+            cluster.letters_through(exchange).await;
+        };
+        self.meanwhile(async {
+            tokio::select! {
+                biased;
+                () = passed => {}
+                () = async { cluster.platform().sleep(PASSAGE_PATIENCE).await } => {}
+            }
+        })
+        .await;
     }
 
     /// Waits a moment until what this channel has rejected is where dead letters go; whether there was anything to

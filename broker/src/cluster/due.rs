@@ -8,8 +8,8 @@ use std::{future::Future, time::Duration};
 use super::{Cluster, Inner, OPERATION_BYTES};
 use crate::{
     platform::{GroupId, Platform, Sabotage},
-    queue::{DeadLetters, Operation, QueueState, Rules},
-    routing::split,
+    queue::{DeadLetters, MessageNumber, Operation, QueueState, Rules},
+    routing::{full_name, split},
 };
 
 /// How often to look whether all dead letters of a queue have arrived.
@@ -51,7 +51,7 @@ impl<P: Platform> Cluster<P> {
 
     /// The queues whose dead letters this node has to forward.
     pub(crate) fn queues_with_dead_letters(&self) -> Vec<GroupId> {
-        let mut groups = self.inner.transient.borrow().picked(QueueState::has_dead_letters);
+        let mut groups: Vec<GroupId> = self.inner.transient.borrow().with_letters().map(|(group, ..)| group).collect();
         let queues = self.inner.queues.borrow();
         let replicated = queues.iter().filter(|(_, queue)| queue.state.has_dead_letters()).map(|(group, _)| *group);
         groups.extend(replicated.filter(|group| self.inner.leads(*group)));
@@ -60,15 +60,39 @@ impl<P: Platform> Cluster<P> {
 
     /// Waits until nothing is under way any more that the queue has given up, as far as this node knows.
     pub(crate) async fn letters_sent(&self, group: GroupId) {
-        let inner = &self.inner;
-        let has_some = || {
-            let here = inner.transient.borrow().state_here(group).map(|(_, state)| state.has_dead_letters());
-            let replica = || inner.queues.borrow().get(&group).is_some_and(|queue| queue.state.has_dead_letters());
-            here.unwrap_or_else(replica)
-        };
-        while has_some() {
-            inner.platform.sleep(LETTERS_INTERVAL).await;
+        while self.look_at(group, QueueState::has_dead_letters) {
+            self.inner.platform.sleep(LETTERS_INTERVAL).await;
         }
+    }
+
+    /// Waits until the dead letters have arrived that are on their way through `exchange` now, as far as this node
+    /// knows. It does not wait for younger ones.
+    pub(crate) async fn letters_through(&self, exchange: &str) {
+        let inner = &self.inner;
+        let youngest = |name: &str, state: &QueueState| {
+            let first = full_name(split(name).0, &state.rules().dead_letters.as_ref()?.exchange);
+            state.dead_numbers().next_back().filter(|_| self.meta().leads_to(&first, exchange))
+        };
+        let mut awaited: Vec<(GroupId, MessageNumber)> = Vec::new();
+        for (group, name, state) in inner.transient.borrow().with_letters() {
+            awaited.extend(youngest(&name, state).map(|number| (group, number)));
+        }
+        for (&group, queue) in inner.queues.borrow().iter().filter(|(_, queue)| queue.state.has_dead_letters()) {
+            let number = self.meta().queue_of(group).and_then(|(name, _)| youngest(name, &queue.state));
+            awaited.extend(number.map(|number| (group, number)));
+        }
+        for (group, youngest) in awaited {
+            let has_some = |state: &QueueState| state.dead_numbers().next().is_some_and(|oldest| oldest <= youngest);
+            while self.look_at(group, has_some) {
+                inner.platform.sleep(LETTERS_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Whether `found` is true of this node's state of the queue; false if it has none.
+    fn look_at(&self, group: GroupId, found: impl Fn(&QueueState) -> bool) -> bool {
+        let here = self.inner.transient.borrow().state_or_remains(group).map(|(_, state)| found(state));
+        here.unwrap_or_else(|| self.inner.queues.borrow().get(&group).is_some_and(|queue| found(&queue.state)))
     }
 
     /// What a queue does by itself. Of one that lives on another node alone, the metadata tells.
@@ -99,7 +123,7 @@ impl<P: Platform> Cluster<P> {
             let to = state.rules().dead_letters.as_ref().filter(|_| state.has_dead_letters())?;
             Some(look(name, to, state))
         };
-        if let Some((name, state)) = self.inner.transient.borrow().state_here(group) {
+        if let Some((name, state)) = self.inner.transient.borrow().state_or_remains(group) {
             return found(&name, state);
         }
         let queues = self.inner.queues.borrow();

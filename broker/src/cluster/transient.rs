@@ -22,6 +22,8 @@ use crate::{
 pub(super) struct Transient {
     numbers: Numbers,
     here: BTreeMap<GroupId, Here>,
+    /// Queues that are gone for everybody, until what they had given up has arrived where dead letters go.
+    departed: BTreeMap<GroupId, Here>,
     /// Queues of other sessions that this one has asked for something.
     elsewhere: BTreeMap<GroupId, Elsewhere>,
 }
@@ -90,6 +92,17 @@ impl Transient {
     /// A queue of this node, with its name.
     pub(super) fn state_here(&self, group: GroupId) -> Option<(String, &QueueState)> {
         self.here.get(&group).map(|queue| (queue.full_name(), &queue.state))
+    }
+
+    /// The queues of this node that have dead letters, with their names; those that are gone too.
+    pub(super) fn with_letters(&self) -> impl Iterator<Item = (GroupId, String, &QueueState)> {
+        let all = self.here.iter().chain(&self.departed).filter(|(_, queue)| queue.state.has_dead_letters());
+        all.map(|(group, queue)| (*group, queue.full_name(), &queue.state))
+    }
+
+    /// As [`Self::state_here`], also of a queue that is gone but for its dead letters.
+    pub(super) fn state_or_remains(&self, group: GroupId) -> Option<(String, &QueueState)> {
+        self.state_here(group).or_else(|| self.departed.get(&group).map(|queue| (queue.full_name(), &queue.state)))
     }
 
     /// The number of the next queue; `draw` gives a number that nobody can guess.
@@ -163,6 +176,10 @@ impl<P: Platform> Inner<P> {
     pub(super) fn submit_transient(&self, group: GroupId, operation: Operation) -> Option<u64> {
         if self.transient.borrow().here.contains_key(&group) {
             return self.apply_here(group, self.session, operation);
+        }
+        if matches!(operation, Operation::Bury { .. }) {
+            let queue = self.transient.borrow_mut().departed.remove(&group)?;
+            return Some(self.keep_letters(group, queue, operation));
         }
         let known = self.meta.borrow().state.queue_of(group).and_then(|(_, queue)| queue.session());
         let mut transient = self.transient.borrow_mut();
@@ -250,7 +267,7 @@ impl<P: Platform> Inner<P> {
 
     /// Ends a queue of this node, and takes its name out of the metadata.
     pub(super) fn end_here(&self, group: GroupId) {
-        if let Some(name) = self.close_here(group).filter(|queue| queue.registered).map(|queue| queue.name) {
+        if let Some(name) = self.close_here(group) {
             self.meta.borrow_mut().pending.push(MetaOperation::DeleteQueue { name, group }, OPERATION_BYTES);
             self.flush();
         }
@@ -280,16 +297,35 @@ impl<P: Platform> Inner<P> {
         self.close_elsewhere(group, lost);
     }
 
-    /// Drops a queue of this node, and all who use it hear so.
-    fn close_here(&self, group: GroupId) -> Option<Here> {
+    /// Drops a queue of this node, and all who use it hear so; its name, if the metadata knows that.
+    fn close_here(&self, group: GroupId) -> Option<String> {
         let queue = self.transient.borrow_mut().here.remove(&group)?;
-        self.room.change(queue.state.bytes_in_memory(), 0);
         self.applied.notify_waiters();
         self.channels.borrow_mut().queue_gone(group, false);
         for (session, _) in queue.state.sessions().iter().filter(|(session, _)| *session != self.session) {
             self.write_letter(session, Letter::Gone { group });
         }
-        Some(queue)
+        let name = queue.registered.then(|| queue.name.clone());
+        if queue.state.has_dead_letters() {
+            self.keep_letters(group, queue, Operation::Purge { channel: 0 });
+        } else {
+            self.room.change(queue.state.bytes_in_memory(), 0);
+        }
+        name
+    }
+
+    /// Applies an operation to a queue that is gone, whose effects concern nobody, and keeps the queue while it has
+    /// dead letters. Gives the operation's number.
+    fn keep_letters(&self, group: GroupId, mut queue: Here, operation: Operation) -> u64 {
+        let (session, before) = (self.session, queue.state.bytes_in_memory());
+        let first = queue.state.applied(session).unwrap_or(0) + 1;
+        let planted = Sabotage::in_queues(&self.platform);
+        queue.state.apply_at(None, planted, &Command { session, first, operations: vec![operation] });
+        let kept = Some(queue).filter(|queue| queue.state.has_dead_letters());
+        self.room.change(before, kept.as_ref().map_or(0, |queue| queue.state.bytes_in_memory()));
+        self.transient.borrow_mut().departed.extend(kept.map(|queue| (group, queue)));
+        self.applied.notify_waiters();
+        first
     }
 
     /// A queue that lived elsewhere is gone: deleted, or `lost` with its node.

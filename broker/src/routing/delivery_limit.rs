@@ -50,6 +50,11 @@ impl Policies {
         lowest.or(default.filter(|_| self.has_dead_letters(vhost, name, stored))).filter(|limit| *limit >= 0)
     }
 
+    /// Whether the queue's limit, if it has one, is the default: neither its declaration nor a policy names one.
+    pub(crate) fn limits_by_default(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
+        stored.contains_key(DEFAULT) && self.numbers(vhost, name, stored, DELIVERY_LIMIT).next().is_none()
+    }
+
     fn has_dead_letters(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
         self.applied(vhost, name, stored).contains_key("x-dead-letter-exchange")
     }
@@ -94,6 +99,8 @@ mod tests {
                 let stored = spec.with_default_limit(20, &policies(at_first), ("/", "q"));
                 let limit = policies(ruled).delivery_limit("/", "q", &stored.arguments);
                 assert_eq!(limit, expected, "{kind}, declared {declared:?}, by policy {ruled:?}");
+                let by_default = policies(ruled).limits_by_default("/", "q", &stored.arguments);
+                assert_eq!(by_default, expected == Some(20));
                 assert_eq!(stored.declared_arguments(), spec.arguments);
                 assert!(spec.equivalent("q", &stored).is_ok());
             }

@@ -82,6 +82,23 @@ impl MetaState {
         Some(queues)
     }
 
+    /// Whether any message that is published to `first` can pass through `exchange`.
+    pub(crate) fn leads_to(&self, first: &str, exchange: &str) -> bool {
+        let (mut seen, mut left) = (BTreeSet::from([first]), vec![first]);
+        while let Some(name) = left.pop() {
+            if name == exchange {
+                return true;
+            }
+            let Some(found) = self.exchange(name) else { continue };
+            let bound = found.bindings().iter().filter_map(|binding| match &binding.to {
+                Destination::Exchange(other) => Some(other.as_str()),
+                Destination::Queue(_) => None,
+            });
+            left.extend(bound.chain(found.alternate()).filter(|other| seen.insert(*other)));
+        }
+        false
+    }
+
     fn named_queue(&self, name: &str) -> Option<(&str, &QueueRecord)> {
         self.queues_by_name().get_key_value(name).map(|(name, queue)| (name.as_str(), queue))
     }
