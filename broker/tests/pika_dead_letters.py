@@ -118,6 +118,26 @@ def check_route_removed(cluster):
             assert channel.queue_purge("behind").method.message_count == 100
 
 
+def check_counted_at_once(cluster):
+    """A get counts what the same channel has just rejected into its queue, also behind a message that is there."""
+    channel = cluster.connect("n2").channel()
+    target = channel.queue_declare("", exclusive=True).method.queue
+    arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target}
+    source = channel.queue_declare("", exclusive=True, arguments=arguments).method.queue
+
+    def counted():
+        channel.queue_purge(target)
+        channel.basic_publish("", target, b"")
+        reject_all(channel, source, 130)
+        count = channel.basic_get(target, auto_ack=True)[0].message_count
+        until("the dead letters", lambda: ready(channel, target) == 130)
+        return count == 130
+
+    # It waits for 0.1 s only, which a busy machine may miss.
+    assert sum(counted() for _ in range(10)) >= 4
+    channel.connection.close()
+
+
 def check_default_limit(cluster):
     """What the default delivery limit gives up waits for a route; under a limit that was asked for it is dropped."""
     channel = cluster.connect("n1").channel()

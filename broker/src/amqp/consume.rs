@@ -211,6 +211,9 @@ impl<P: Platform> Channel<P> {
             self.reply_basic(Basic::GetEmpty(basic::GetEmpty {}));
             return Ok(());
         }
+        if self.expects_letters_in(queue.group) {
+            self.letters_arrived().await;
+        }
         let (delivery, ready) = loop {
             match self.outcome(queue.group, Operation::Get { channel: self.parts.id, acks: held }).await {
                 // Who rejects a message and looks at once where it went finds it there, as on RabbitMQ.

@@ -11,7 +11,7 @@ use super::{
     unacked::Taken,
 };
 use crate::{
-    platform::{Platform, Sabotage},
+    platform::{GroupId, Platform, Sabotage},
     queue::{Operation, Settle},
 };
 
@@ -128,6 +128,12 @@ impl<P: Platform> Channel<P> {
             }
         })
         .await;
+    }
+
+    /// Whether this channel has lately given up messages of other queues, which may be on their way to this one.
+    pub(super) fn expects_letters_in(&self, group: GroupId) -> bool {
+        let forwards = |from: &GroupId| self.cluster().rules(*from).is_some_and(|rules| rules.dead_letters.is_some());
+        self.given_up.keys().any(|from| *from != group && forwards(from))
     }
 
     /// Waits a moment until what this channel has rejected is where dead letters go; whether there was anything to
