@@ -4,6 +4,10 @@
 //! that it is routed to have it: whoever leads next sends again what was under way, so it may come twice, never not at
 //! all. One that is routed nowhere is gone, unless its queue asks for the strategy `at-least-once` by name, or it
 //! was given up by the default delivery limit, which nobody asked for.
+//!
+//! A letter is on disk twice until its old place is given back, and for good if it goes to several queues. While a disk
+//! is nearly full, letters cannot simply wait as publishers do: consumers could never make room. So they go slowly, and
+//! only to queues that have little waiting.
 
 mod progress;
 
@@ -65,9 +69,7 @@ async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
     while cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.learn(queue.dead_numbers())).is_some() {
         let round = forwarder.progress.next_round(cluster.platform().now());
         let mut idle = round.is_empty();
-        if !idle {
-            forwarder.send(round).await;
-        }
+        let written = if idle { 0 } else { forwarder.send(round).await };
         let mut patience = pin!(cluster.platform().sleep(ROUND_PATIENCE));
         while idle || forwarder.progress.awaits_answers() {
             tokio::select! {
@@ -86,6 +88,9 @@ async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
             let sequence = cluster.submit(group, Operation::Bury { messages });
             cluster.applied(group, sequence).await;
         }
+        if let Some(rate) = cluster.copying_rate().filter(|_| written > 0) {
+            cluster.platform().sleep(Duration::from_millis(written * 1000 / rate)).await;
+        }
     }
     cluster.close_channel(channel);
 }
@@ -103,10 +108,19 @@ struct Forwarder<'a, P: Platform> {
 }
 
 impl<P: Platform> Forwarder<'_, P> {
-    async fn send(&mut self, round: BTreeSet<MessageNumber>) {
+    /// Sends as many letters of the round as the disks have room for, and one at least; how many bytes they will write.
+    async fn send(&mut self, round: BTreeSet<MessageNumber>) -> u64 {
         let (cluster, channel) = (self.cluster, self.channel);
         let found = cluster.with_dead_letters(self.group, |name, to, queue| {
-            let letters: Vec<_> = round.into_iter().filter_map(|number| queue.dead_letter(number)).collect();
+            let (mut letters, mut room) = (Vec::new(), cluster.copying_room().max(1));
+            for number in round {
+                if room == 0 {
+                    self.progress.defer(number);
+                } else {
+                    letters.extend(queue.dead_letter(number));
+                    room = room.saturating_sub(queue.dead_letter_bytes(number));
+                }
+            }
             (name.to_owned(), to.clone(), letters)
         });
         let (name, to, mut letters) = found.expect("nothing was awaited since the round began");
@@ -115,6 +129,7 @@ impl<P: Platform> Forwarder<'_, P> {
         cluster.catch_up().await;
         let seconds = cluster.platform().wall().as_secs();
         let (vhost, queue) = split(&name);
+        let mut written = 0;
         for letter in &letters {
             let forwarded = if to.waited { due(letter, &to) } else { forward(letter, queue, &to, seconds) };
             let Some(forwarded) = forwarded else { continue };
@@ -129,8 +144,14 @@ impl<P: Platform> Forwarder<'_, P> {
                 }
             }
             for target in targets.unwrap_or_default() {
+                if cluster.must_shrink_first(target) {
+                    self.progress.pause(target, cluster.platform().now());
+                }
                 self.progress.route(letter.number, target, || {
                     let message = forwarded.message.clone();
+                    if !target.is_transient() {
+                        written += (message.body.len() + message.properties.len()) as u64;
+                    }
                     let ttl = delay.filter(|_| cluster.is_waiting_queue(target)).or(forwarded.ttl);
                     let sequence = cluster.submit(target, Operation::PublishOn { channel, message, ttl, priority });
                     self.passing_on.extend(passes_on(cluster, target).then_some((target, sequence)));
@@ -138,6 +159,7 @@ impl<P: Platform> Forwarder<'_, P> {
                 });
             }
         }
+        written
     }
 
     fn waits_for_routes(&self, reason: Reason) -> bool {

@@ -25,6 +25,12 @@ const LOOKS: u64 = 8;
 /// Less than this part of a file is not worth a look.
 const LOOKS_IN_A_FILE: u64 = 16;
 
+/// While a disk is nearly full, this part of what it must have left may be copied from queue to queue in a second.
+const COPYING_PART: u64 = 8;
+
+/// And so many bytes in any case.
+const COPYING_RATE_MIN: u64 = 64 << 10;
+
 /// After so many of these, to look for files with few pages.
 const GATHER_INTERVALS: u64 = 10;
 
@@ -148,6 +154,24 @@ impl<P: Platform> Cluster<P> {
     /// Publishers have to wait as long as the disk has fewer bytes left.
     pub(crate) fn disk_min(&self) -> u64 {
         self.inner.room.disk_min.get()
+    }
+
+    /// How many bytes a second may be copied from queue to queue; `None`: any, since no disk is nearly full.
+    pub(crate) fn copying_rate(&self) -> Option<u64> {
+        let room = &self.inner.room;
+        let is_low = room.disk_is_low.get() || room.others_are_low.get();
+        is_low.then(|| (room.disk_min.get() / COPYING_PART).max(COPYING_RATE_MIN))
+    }
+
+    /// How many bytes may be copied at once, before anybody has looked at the disk again.
+    pub(crate) fn copying_room(&self) -> u64 {
+        self.copying_rate().unwrap_or(u64::MAX).min(self.inner.room.may_come.get())
+    }
+
+    /// Whether nothing may be copied to this queue until its consumers have taken some of what it has.
+    pub(crate) fn must_shrink_first(&self, group: GroupId) -> bool {
+        let has_more = |bytes| self.inner.queues.borrow().get(&group).is_some_and(|it| it.state.ready_bytes() > bytes);
+        self.copying_rate().is_some_and(has_more)
     }
 
     /// Waits until it is short of nothing. Cancel-safe.

@@ -219,6 +219,16 @@ impl QueueState {
         Some(DeadLetter { number, message, reason: *reason, paged })
     }
 
+    /// Of its body and properties.
+    pub(crate) fn dead_letter_bytes(&self, number: MessageNumber) -> u64 {
+        self.messages.dead().get(&number).map_or(0, |(item, _)| item.body + u64::from(item.properties))
+    }
+
+    /// The bodies of ready messages.
+    pub(crate) fn ready_bytes(&self) -> u64 {
+        self.messages.ready_bytes()
+    }
+
     pub(crate) fn has_dead_letters(&self) -> bool {
         !self.messages.dead().is_empty()
     }

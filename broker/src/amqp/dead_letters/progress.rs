@@ -23,7 +23,7 @@ const UNROUTED_TRIES: usize = 1000;
 #[derive(Default)]
 pub(super) struct Progress {
     letters: BTreeMap<MessageNumber, Letter>,
-    /// Those that were in no round yet.
+    /// Those that were in no round yet, or were left for the next.
     new: BTreeSet<MessageNumber>,
     /// Those that may have arrived everywhere.
     touched: BTreeSet<MessageNumber>,
@@ -87,7 +87,7 @@ impl Progress {
             return;
         }
         let lane = self.lanes.entry(target).or_default();
-        if lane.held || lane.waiting.first().is_some_and(|first| *first < number) {
+        if lane.held || lane.waiting.first().into_iter().chain(self.new.first()).any(|first| *first < number) {
             lane.waiting.insert(number);
         } else {
             let Some(sequence) = send() else { return };
@@ -102,6 +102,19 @@ impl Progress {
             let pauses = u32::try_from(1 + self.unrouted.len() / UNROUTED_TRIES).unwrap_or(u32::MAX);
             self.unrouted.insert((now + FULL_PAUSE * pauses, number));
             self.touched.remove(&number);
+        }
+    }
+
+    /// Takes a letter out of this round, and leaves it for the next.
+    pub(super) fn defer(&mut self, number: MessageNumber) {
+        self.new.insert(number);
+    }
+
+    /// Sends nothing to `target` for a while.
+    pub(super) fn pause(&mut self, target: GroupId, now: Duration) {
+        let lane = self.lanes.entry(target).or_default();
+        if !mem::replace(&mut lane.held, true) {
+            lane.paused_until = now + FULL_PAUSE;
         }
     }
 
@@ -132,7 +145,8 @@ impl Progress {
 
     /// Ends a round: forgets the letters that have arrived everywhere, for their queue to do the same.
     pub(super) fn take_done(&mut self) -> Vec<MessageNumber> {
-        let done: Vec<_> = mem::take(&mut self.touched).into_iter().filter(|it| self.letters[it].open == 0).collect();
+        let touched = mem::take(&mut self.touched).into_iter();
+        let done: Vec<_> = touched.filter(|it| self.letters[it].open == 0 && !self.new.contains(it)).collect();
         done.iter().for_each(|number| drop(self.letters.remove(number)));
         done
     }
@@ -148,20 +162,29 @@ mod tests {
     const TROUBLED: GroupId = GroupId(3);
 
     proptest! {
-        /// In each round more letters come, and one target takes them, refuses them or says nothing.
+        /// In each round more letters come, and one target takes them, refuses them or says nothing. Where room is
+        /// `short`, only so many of a round go, and that target may be paused.
         #[test]
         fn each_target_gets_each_letter_once_and_in_order_and_none_waits_for_another(
-            rounds in vec((0..BATCH as u64, any::<Option<bool>>()), 0..30),
+            rounds in vec((0..BATCH as u64, any::<Option<bool>>(), 1..2 * BATCH, any::<bool>()), 0..30),
+            short: bool,
         ) {
             let (mut progress, mut dead, mut sent) = (Progress::default(), BTreeSet::new(), Vec::new());
             let mut got = BTreeMap::from([(HEALTHY, Vec::new()), (TROUBLED, Vec::new())]);
-            let (mut last, mut sequence) = (0, 0);
-            for (round, (more, takes)) in (0..).zip(rounds.into_iter().chain([(0, Some(true)); 40])) {
+            let (mut last, mut sequence, at_last) = (0, 0, (0, Some(true), usize::MAX, false));
+            for (round, (more, takes, room, pause)) in (0..).zip(rounds.into_iter().chain([at_last; 100])) {
                 let now = FULL_PAUSE / 2 * round;
                 dead.extend((last..last + more).map(MessageNumber));
                 last += more;
                 progress.learn(dead.iter().copied());
-                for number in progress.next_round(now) {
+                let mut numbers = Vec::from_iter(progress.next_round(now));
+                if short {
+                    numbers.drain(room.min(numbers.len())..).for_each(|number| progress.defer(number));
+                }
+                for number in numbers {
+                    if short && pause {
+                        progress.pause(TROUBLED, now);
+                    }
                     for target in [HEALTHY, TROUBLED] {
                         sequence += 1;
                         progress.route(number, target, || {
@@ -178,12 +201,12 @@ mod tests {
                         progress.refused(target, sequence, now);
                     }
                 }
-                prop_assert!(got[&HEALTHY].iter().copied().eq(0..last));
+                prop_assert!(short || got[&HEALTHY].iter().copied().eq(0..last));
                 for number in progress.take_done() {
                     prop_assert!(dead.remove(&number) && got[&TROUBLED].contains(&number.0));
                 }
             }
-            prop_assert_eq!(&got[&HEALTHY], &got[&TROUBLED]);
+            prop_assert!(got.values().all(|numbers| numbers.iter().copied().eq(0..last)), "{got:?}");
             prop_assert!(dead.is_empty() && progress.letters.is_empty() && progress.lanes.is_empty());
         }
     }
