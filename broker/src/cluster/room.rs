@@ -31,6 +31,9 @@ const COPYING_PART: u64 = 8;
 /// And so many bytes in any case.
 const COPYING_RATE_MIN: u64 = 64 << 10;
 
+/// A snapshot from a leader must leave this part of what the disk must have left: the log goes on meanwhile.
+const KEPT_PART: u64 = 4;
+
 /// After so many of these, to look for files with few pages.
 const GATHER_INTERVALS: u64 = 10;
 
@@ -243,7 +246,10 @@ impl<P: Platform> Inner<P> {
         } else {
             (spare / LOOKS / 2).max(pages.file_bytes() / LOOKS_IN_A_FILE)
         });
-        let low = spare == 0 && disk_min > 0;
+        let kept = disk_min / KEPT_PART;
+        pages.say_room((disk_min > 0).then(|| left.saturating_sub(kept)));
+        // Only if publishers wait does a snapshot that had no room here become smaller.
+        let low = spare == 0 && disk_min > 0 || pages.wanted_bytes() > 0;
         self.links.say_disk_is_low(low);
         pages.say_short(low);
         if self.room.disk_is_low.replace(low) != low {
@@ -251,7 +257,7 @@ impl<P: Platform> Inner<P> {
                 true => tracing::warn!(
                     "the disk has {} MB left, and needs {}: publishers have to wait",
                     left >> 20,
-                    disk_min >> 20
+                    disk_min.max(pages.wanted_bytes() + kept) >> 20
                 ),
                 false => tracing::info!("the disk has room again"),
             }

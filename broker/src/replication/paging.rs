@@ -4,6 +4,10 @@
 //! few at a time, writes each to its own disk, and takes the snapshot once it has them all. So neither end has more
 //! than these few in memory, and after an interruption only what is still missing is sent. The leader keeps what it has
 //! offered, although its queue moves on.
+//!
+//! A follower keeps its old state until it has the new one, so its disk needs room for both. If it has not, the
+//! follower asks for nothing and its disk counts as nearly full. Then publishers wait, consumers shorten the queue, and
+//! one of the leader's next offers fits.
 
 use std::collections::BTreeMap;
 
@@ -33,6 +37,9 @@ const ASK_AGAIN_TICKS: u64 = 20;
 /// Ticks without a page, or without a question for one, after which the snapshot is given up.
 const PATIENCE_TICKS: u64 = 200;
 
+/// Ticks after which a snapshot that had no room counts no more, if no other was offered.
+const DECLINED_TICKS: u64 = 3 * PATIENCE_TICKS;
+
 /// So many bytes of pages may wait until they are written, unless somebody waits for them. Much at once would hold up
 /// the log's syncs.
 const UNWRITTEN_BYTES_MAX: u64 = 1 << 20;
@@ -46,6 +53,8 @@ pub(super) struct Transfers {
     early: Vec<(GroupId, Snapshot)>,
     /// Snapshots that wait for their pages.
     incoming: BTreeMap<GroupId, Incoming>,
+    /// Snapshots for whose pages there was no room.
+    declined: BTreeMap<GroupId, Declined>,
     /// The pages of snapshots that followers were sent.
     offered: BTreeMap<(GroupId, NodeId), Offered>,
 }
@@ -63,6 +72,12 @@ struct Incoming {
     complete: bool,
 }
 
+struct Declined {
+    bytes: u64,
+    /// In ticks.
+    at: u64,
+}
+
 struct Offered {
     pages: Vec<Page>,
     /// When it was sent.
@@ -76,6 +91,7 @@ impl Transfers {
     pub(super) fn forget(&mut self, group: GroupId) {
         self.early.retain(|(of, _)| *of != group);
         self.incoming.remove(&group);
+        self.declined.remove(&group);
         self.offered.retain(|(of, _), _| *of != group);
     }
 }
@@ -140,6 +156,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn await_pages(&mut self, from: NodeId, id: GroupId, message: WireMessage) -> Option<WireMessage> {
         let Some(snapshot) = &message.snapshot else { return Some(message) };
         let (places, _) = named_in(&snapshot.data);
+        let declined_before = self.transfers.declined.remove(&id).is_some();
         // Replicas fill their pages alike: what is at the same place here may be the very same.
         if self.pages.have_written(&places) {
             return Some(message);
@@ -147,7 +164,22 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let known = self.transfers.incoming.remove(&id).filter(|known| known.from == from);
         let here = known.map(|known| known.here).unwrap_or_default();
         let here: BTreeMap<_, _> = here.into_iter().filter(|(place, _)| places.contains(place)).collect();
-        let missing = places.into_iter().filter(|place| !here.contains_key(place)).map(|place| (place, None)).collect();
+        let missing: BTreeMap<_, _> =
+            places.into_iter().filter(|place| !here.contains_key(place)).map(|place| (place, None)).collect();
+        let bytes: u64 = missing.keys().map(|place| place.total()).sum();
+        let others = self.transfers.incoming.values().flat_map(|incoming| incoming.missing.keys());
+        if bytes > 0 && !self.pages.has_room_for(bytes + others.map(|place| place.total()).sum::<u64>()) {
+            if !declined_before {
+                tracing::warn!(
+                    group = %id,
+                    "the disk has no room for the {} MB with which {id} would catch up: publishers wait until the \
+                     queue is shorter, or this node has more room, or is stopped",
+                    bytes.div_ceil(1 << 20)
+                );
+            }
+            self.transfers.declined.insert(id, Declined { bytes, at: self.ticks });
+            return None;
+        }
         self.transfers
             .incoming
             .insert(id, Incoming { from, message, here, missing, moved: self.ticks, complete: false });
@@ -226,6 +258,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn watch_transfers(&mut self) {
         let now = self.ticks;
         self.transfers.incoming.retain(|_, incoming| now - incoming.moved < PATIENCE_TICKS);
+        self.transfers.declined.retain(|_, declined| now - declined.at < DECLINED_TICKS);
+        self.pages.say_wanted(self.transfers.declined.values().map(|declined| declined.bytes).sum());
         let waiting = self.transfers.incoming.iter().filter(|(_, incoming)| !incoming.missing.is_empty());
         for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.ask_for_pages(id);

@@ -119,6 +119,10 @@ pub struct Pages<D: Disk> {
     spare: Rc<RefCell<Vec<u64>>>,
     /// The disk is nearly full.
     short: Rc<Cell<bool>>,
+    /// Bytes that pages from other nodes may still take; `None`: any.
+    room: Rc<Cell<Option<u64>>>,
+    /// Bytes of pages from other nodes for which there was no room.
+    wanted: Rc<Cell<u64>>,
 }
 
 /// The file that was written to last.
@@ -130,7 +134,8 @@ struct Open<F> {
 impl<D: Disk> Clone for Pages<D> {
     fn clone(&self) -> Self {
         let (known, open, spare) = (Rc::clone(&self.known), Rc::clone(&self.open), Rc::clone(&self.spare));
-        Self { disk: self.disk.clone(), known, open, spare, short: Rc::clone(&self.short) }
+        let (short, room, wanted) = (Rc::clone(&self.short), Rc::clone(&self.room), Rc::clone(&self.wanted));
+        Self { disk: self.disk.clone(), known, open, spare, short, room, wanted }
     }
 }
 
@@ -180,6 +185,8 @@ impl<D: Disk> Pages<D> {
             open: Rc::default(),
             spare: Rc::default(),
             short: Rc::default(),
+            room: Rc::default(),
+            wanted: Rc::default(),
         };
         let names = pages.disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
         let there: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
@@ -220,6 +227,22 @@ impl<D: Disk> Pages<D> {
 
     pub(crate) fn is_short(&self) -> bool {
         self.short.get()
+    }
+
+    pub(crate) fn say_room(&self, bytes: Option<u64>) {
+        self.room.set(bytes);
+    }
+
+    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
+        self.room.get().is_none_or(|room| bytes <= room)
+    }
+
+    pub(crate) fn say_wanted(&self, bytes: u64) {
+        self.wanted.set(bytes);
+    }
+
+    pub(crate) fn wanted_bytes(&self) -> u64 {
+        self.wanted.get()
     }
 
     /// Bytes on disk that can be written over.
