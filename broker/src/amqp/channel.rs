@@ -374,6 +374,11 @@ impl<P: Platform> Channel<P> {
                     confirms.queue_gone(group, true);
                 }
             }
+            // Its consumers would hold messages that this node cannot deliver, and the queue would never get shorter.
+            ChannelEvent::Behind { group } => {
+                let reason = "this node's disk has no room to catch up with a queue: connect to another node";
+                self.cluster().clients().close_users(Some(self.parts.connection), group, reason);
+            }
             ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => {
                 self.forget(group);
                 // What a transient queue had taken was in it when it was deleted, or came too late to be routed there.

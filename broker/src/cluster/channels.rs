@@ -46,10 +46,10 @@ impl Channels {
         }
     }
 
-    /// Every channel that used the group hears that its node is silent.
-    pub(super) fn unreachable(&self, group: GroupId) {
+    /// Tells every channel that has used the group.
+    pub(super) fn tell_users(&self, group: GroupId, event: &ChannelEvent) {
         for channel in self.open.values().filter(|channel| channel.groups.contains(&group)) {
-            channel.events.send(ChannelEvent::Unreachable { group }).ok();
+            channel.events.send(event.clone()).ok();
         }
     }
 

@@ -137,7 +137,7 @@ impl Clients {
     }
 
     /// Ends the connection `owner`, and all that consume from `queue`.
-    pub(super) fn close_users(&self, owner: Option<u64>, queue: GroupId, reason: &str) {
+    pub(crate) fn close_users(&self, owner: Option<u64>, queue: GroupId, reason: &str) {
         let consumes = |client: &Client| {
             let of_queue = |channel: &Rc<RefCell<ChannelStatus>>| {
                 channel.borrow().consumers.iter().any(|it| it.place.is_some_and(|(group, _)| group == queue))

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, rc::Rc};
 
 use bytes::Bytes;
 
-use super::{Inner, pending::Gathered, tamper};
+use super::{ChannelEvent, Inner, pending::Gathered, tamper};
 use crate::{
     platform::{Chaos, GroupId, NodeId, Platform, Sabotage, Term},
     queue::{Command, QueueState},
@@ -18,6 +18,9 @@ const SHORT_COMMAND_MAX: u64 = 8;
 
 /// If a queue has more than this in memory when a snapshot is taken, in bytes, all of it goes to disk first.
 const PAGED_BYTES_MIN: u64 = 2 << 20;
+
+/// The same while a disk is nearly full: snapshots are frequent then, and each writes again what is not in pages.
+const PAGED_BYTES_MIN_ON_LOW_DISKS: u64 = 64 << 10;
 
 /// This node's replicas of the metadata and of all queues.
 pub struct ClusterHost<P: Platform> {
@@ -38,6 +41,7 @@ impl<P: Platform> Inner<P> {
         let least = match self.room.is_short_of_memory() {
             _ if self.platform.chance(Chaos::PagedEarly) => 0,
             true => 0,
+            false if self.room.is_short_of_disk() => PAGED_BYTES_MIN_ON_LOW_DISKS,
             false => PAGED_BYTES_MIN,
         };
         let before = queue.state.bytes_in_memory();
@@ -176,6 +180,10 @@ impl<P: Platform> Host for ClusterHost<P> {
 
     fn take_mail(&self, from: NodeId, payload: &Bytes) {
         self.inner.take_mail(from, payload);
+    }
+
+    fn stays_behind(&self, group: GroupId) {
+        self.inner.channels.borrow().tell_users(group, &ChannelEvent::Behind { group });
     }
 
     fn pages_written(&self) {

@@ -95,6 +95,10 @@ pub enum ChannelEvent {
     Unreachable {
         group: GroupId,
     },
+    /// This node's replica of the queue is behind, and its disk has no room to catch up. No node says this to another.
+    Behind {
+        group: GroupId,
+    },
 }
 
 /// How a node deals with silence in the cluster.

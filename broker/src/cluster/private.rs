@@ -4,7 +4,7 @@
 //! else with them. So they are declared and gone without a word to other nodes, which is what reply queues need. One
 //! that is to be bound to an exchange is registered first.
 
-use super::{Cluster, Inner, OPERATION_BYTES};
+use super::{ChannelEvent, Cluster, Inner, OPERATION_BYTES};
 use crate::{
     level,
     platform::{GroupId, NodeId, Platform},
@@ -120,7 +120,7 @@ impl<P: Platform> Inner<P> {
         let known = |group: &GroupId| self.meta.borrow().state.queue_of(*group).is_some();
         for group in lost.into_iter().filter(|group| !known(group)) {
             if self.transient.borrow_mut().stop_awaiting(group) {
-                self.channels.borrow().unreachable(group);
+                self.channels.borrow().tell_users(group, &ChannelEvent::Unreachable { group });
                 self.applied.notify_waiters();
             }
         }

@@ -31,7 +31,7 @@ const COPYING_PART: u64 = 8;
 /// And so many bytes in any case.
 const COPYING_RATE_MIN: u64 = 64 << 10;
 
-/// A snapshot from a leader must leave this part of what the disk must have left: the log goes on meanwhile.
+/// What a follower catches up with must leave this part of what the disk must have left: the log goes on meanwhile.
 const KEPT_PART: u64 = 4;
 
 /// After so many of these, to look for files with few pages.
@@ -93,6 +93,11 @@ impl Room {
     pub(super) fn is_short_of_memory(&self) -> bool {
         self.messages.get() > self.messages_max.get()
     }
+
+    /// Whether the disk of any node is nearly full.
+    pub(super) fn is_short_of_disk(&self) -> bool {
+        self.disk_is_low.get() || self.others_are_low.get()
+    }
 }
 
 /// What a node may be short of.
@@ -148,7 +153,7 @@ impl<P: Platform> Cluster<P> {
     /// What the node is short of, if its queues may hold `bytes` in memory. All nodes are short of disk if one is, as
     /// in RabbitMQ: each has its replicas.
     pub(crate) fn shortage(&self, bytes: u64) -> Option<Shortage> {
-        if self.inner.room.disk_is_low.get() || self.inner.room.others_are_low.get() {
+        if self.inner.room.is_short_of_disk() {
             return Some(Shortage::Disk);
         }
         (self.contents() > bytes).then_some(Shortage::Memory)
@@ -162,8 +167,7 @@ impl<P: Platform> Cluster<P> {
     /// How many bytes a second may be copied from queue to queue; `None`: any, since no disk is nearly full.
     pub(crate) fn copying_rate(&self) -> Option<u64> {
         let room = &self.inner.room;
-        let is_low = room.disk_is_low.get() || room.others_are_low.get();
-        is_low.then(|| (room.disk_min.get() / COPYING_PART).max(COPYING_RATE_MIN))
+        room.is_short_of_disk().then(|| (room.disk_min.get() / COPYING_PART).max(COPYING_RATE_MIN))
     }
 
     /// How many bytes may be copied at once, before anybody has looked at the disk again.
@@ -238,7 +242,8 @@ impl<P: Platform> Inner<P> {
         let stored = queues.iter().filter(|(group, _)| !group.is_transient());
         let in_memory: u64 = stored.map(|(_, queue)| queue.state.bytes_in_memory()).sum();
         drop(queues);
-        let left = free.saturating_add(pages.spare_bytes()).saturating_sub(pages.unwritten_bytes() + in_memory);
+        let (room, unused) = (pages.room(), free.saturating_sub(pages.unwritten_bytes() + in_memory));
+        let left = unused.saturating_add(pages.spare_bytes()).saturating_sub(room.reserved_bytes());
         let spare = left.saturating_sub(disk_min);
         self.room.came.set(0);
         self.room.may_come.set(if free == u64::MAX {
@@ -247,17 +252,16 @@ impl<P: Platform> Inner<P> {
             (spare / LOOKS / 2).max(pages.file_bytes() / LOOKS_IN_A_FILE)
         });
         let kept = disk_min / KEPT_PART;
-        pages.say_room((disk_min > 0).then(|| left.saturating_sub(kept)));
         // Only if publishers wait does a snapshot that had no room here become smaller.
-        let low = spare == 0 && disk_min > 0 || pages.wanted_bytes() > 0;
+        let low = spare == 0 && disk_min > 0 || room.wanted_bytes() > 0;
         self.links.say_disk_is_low(low);
-        pages.say_short(low);
+        room.measured((disk_min > 0).then(|| unused.saturating_sub(kept)), low);
         if self.room.disk_is_low.replace(low) != low {
             match low {
                 true => tracing::warn!(
                     "the disk has {} MB left, and needs {}: publishers have to wait",
                     left >> 20,
-                    disk_min.max(pages.wanted_bytes() + kept) >> 20
+                    disk_min.max(room.wanted_bytes() + kept) >> 20
                 ),
                 false => tracing::info!("the disk has room again"),
             }

@@ -32,6 +32,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             index: snapshot.index,
             reason,
         })?;
+        self.pages.room().spend(snapshot.data.len() as u64);
         if let Some(state) = self.host.state_hash(id) {
             let (index, term, state_hash) = (snapshot.index, snapshot.term, replica_hash(state, &snapshot.members));
             self.platform.observe(Observation::SnapshotInstalled { group: id, index, term, state_hash });
@@ -68,6 +69,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         group.node.advance_apply_to(last.index);
         for entry in entries {
             group.count_applied(entry.data.len());
+            self.pages.room().spend(entry.data.len() as u64);
         }
         Ok(())
     }
@@ -79,13 +81,6 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if outdated || self.groups.get(&id).is_some_and(due) {
             self.compact(id);
         }
-    }
-
-    /// What was applied since the last snapshots can go from the log, with new ones.
-    pub(super) fn make_room(&mut self) {
-        let grown: Vec<GroupId> =
-            self.groups.iter().filter(|(_, group)| group.has_grown()).map(|(id, _)| *id).collect();
-        grown.into_iter().for_each(|id| self.compact(id));
     }
 
     pub(super) fn compact(&mut self, id: GroupId) {

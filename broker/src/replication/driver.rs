@@ -1,4 +1,4 @@
-//! The loop that steps all groups of a node and keeps the order of promises: written, synced, then said.
+//! The loop that steps all groups of a node: what comes in, the ticks, and what goes out.
 
 use std::{
     cell::RefCell,
@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use raft::{
-    Ready, SnapshotStatus,
+    SnapshotStatus,
     eraftpb::{Message, MessageType},
 };
 use tokio::sync::mpsc;
@@ -20,22 +20,22 @@ use crate::{
     format,
     platform::{Chaos, GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
     replication::{
+        batches::{Batch, InFlight},
         detour::Detours,
         error::DriverError,
         forgetful,
         founding::Founding,
         group::{self, Group},
         host::{Host, OpenGroup, Recovered, ReplicationConfig},
-        inputs::{DriverHandle, DriverInputs, Input, Persisted},
-        large,
+        inputs::{DriverHandle, DriverInputs, Input},
         link::Links,
         paging::Transfers,
         tamper,
         transfer::{Early, promise},
-        wire::{Frame, WireMessage, snapshot_from_raft},
+        wire::{Frame, WireMessage},
         writer,
     },
-    storage::{HardState, Home, Pages, Record, Snapshot, Wal, named_in},
+    storage::{Home, Pages, Record, Wal},
 };
 
 /// Inputs taken in one round: enough to batch well, few enough that ticks are not starved.
@@ -62,51 +62,18 @@ pub struct Driver<P: Platform, H: Host> {
     /// Peers of whose large frames some part has come since the last tick.
     moving: BTreeSet<NodeId>,
     /// Groups that may have something ready.
-    touched: BTreeSet<GroupId>,
+    pub(super) touched: BTreeSet<GroupId>,
     /// Groups whose newest snapshot has other members than count now.
     pub(super) outdated: BTreeSet<GroupId>,
     pub(super) ticks: u64,
     pub(super) gathering: Batch,
     /// Batches that the log is busy with, oldest first.
-    in_flight: VecDeque<InFlight>,
-    batches: mpsc::UnboundedSender<Vec<Record>>,
+    pub(super) in_flight: VecDeque<InFlight>,
+    pub(super) batches: mpsc::UnboundedSender<Vec<Record>>,
     detours: Detours,
     pub(super) handle: DriverHandle,
     pub(super) pages: Pages<P::Disk>,
     pub(super) transfers: Transfers,
-}
-
-/// What one write makes durable, and what waits for it.
-#[derive(Default)]
-pub(super) struct Batch {
-    pub(super) records: Vec<Record>,
-    /// Founders whose disks it writes.
-    pub(super) known: Vec<NodeId>,
-    /// Groups whose probation it ends.
-    pub(super) whole: Vec<GroupId>,
-    waiting: Vec<Waiting>,
-}
-
-struct InFlight {
-    since: Duration,
-    /// How long it may take: see [`ReplicationConfig::stall_limit`].
-    limit: Duration,
-    /// Its leaders have stepped down.
-    stalled: bool,
-    known: Vec<NodeId>,
-    whole: Vec<GroupId>,
-    waiting: Vec<Waiting>,
-}
-
-/// What happens once a ready is durable.
-struct Waiting {
-    group: GroupId,
-    /// Raft's number of the ready.
-    number: u64,
-    last: Option<LogIndex>,
-    hard_state: Option<HardState>,
-    snapshot: Option<Snapshot>,
-    messages: Vec<Message>,
 }
 
 impl<P: Platform, H: Host> Driver<P, H> {
@@ -155,7 +122,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             touched: BTreeSet::new(),
             outdated: BTreeSet::new(),
             ticks: 0,
-            gathering: Batch { records: vec![Record::Format(format::CURRENT)], ..Batch::default() },
+            gathering: Batch::of(Record::Format(format::CURRENT)),
             in_flight: VecDeque::new(),
             batches,
             detours: Detours::default(),
@@ -247,8 +214,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.early.keep(from, id, message);
             return;
         }
-        let Some(mut message) = self.await_pages(from, id, message) else { return };
-        let group = self.groups.get_mut(&id).expect("it was there a moment ago");
+        if let Some(mut message) = self.await_pages(from, id, message) {
+            self.admit_entries(id, &mut message);
+            self.step(from, id, message);
+        }
+    }
+
+    /// Hands Raft a message for which the disk has room, and all pages.
+    pub(super) fn step(&mut self, from: NodeId, id: GroupId, mut message: WireMessage) {
+        let Some(group) = self.groups.get_mut(&id) else { return };
         tamper::received(&self.platform, &mut group.node, &mut message);
         if group.probation.as_ref().is_some_and(|probation| !probation.lets_pass(&message)) {
             return;
@@ -392,6 +366,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         self.watch_probations();
         self.watch_transfers();
+        self.recount_room();
         self.reconcile();
         self.host.tick();
     }
@@ -423,136 +398,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Collects everything that is ready, and starts the next write if the log is idle.
-    fn settle(&mut self) -> Result<(), DriverError> {
-        while let Some(id) = self.touched.pop_first() {
-            while let Some(group) = self.groups.get_mut(&id)
-                && group.node.has_ready()
-            {
-                let ready = group.node.ready();
-                self.handle(id, ready)?;
-            }
-            self.compact_if_heavy(id);
-        }
-        self.write_pages();
-        if self.in_flight.is_empty() && !self.gathering.records.is_empty() {
-            let Batch { records, known, whole, waiting } = std::mem::take(&mut self.gathering);
-            let bytes: usize = records.iter().map(Record::bytes).sum();
-            let limit = self.config.stall_limit + large::to_write(bytes);
-            let since = self.platform.now();
-            self.in_flight.push_back(InFlight { since, limit, stalled: false, known, whole, waiting });
-            self.batches.send(records).map_err(|_| DriverError::Abandoned)?;
-        }
-        Ok(())
-    }
-
-    fn handle(&mut self, id: GroupId, mut ready: Ready) -> Result<(), DriverError> {
-        let group = self.groups.get_mut(&id).expect("only an open group gets ready");
-        let number = ready.number();
-        let mut immediate = ready.take_messages();
-        let mut messages = ready.take_persisted_messages();
-        if group.leads_unwritten() {
-            messages.splice(0..0, immediate.drain(..));
-        }
-        if self.platform.sabotaged(Sabotage::PromiseBeforeWrite) {
-            immediate.append(&mut messages);
-        }
-        let committed = ready.take_committed_entries();
-        let records = &mut self.gathering.records;
-
-        if let Some(hard_state) = ready.hs() {
-            group.node.mut_store().hold(hard_state.clone());
-            group.commit_unwritten = true;
-        }
-        let mut written = None;
-        if group.commit_unwritten && ready.must_sync() {
-            group.commit_unwritten = false;
-            let hard_state = group.hard_state();
-            written = Some(hard_state);
-            let forgotten = self.platform.sabotaged(Sabotage::HardStateUnwritten);
-            let empty = HardState { whole: hard_state.whole, ..HardState::default() };
-            records.push(Record::HardState(id, if forgotten { empty } else { hard_state }));
-        }
-        let snapshot = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
-        if let Some(snapshot) = &snapshot {
-            group.node.mut_store().install(snapshot.clone());
-            group.installed(snapshot.data.len());
-            group.installing += 1;
-            self.pages.name(id, snapshot.index, &named_in(&snapshot.data).0);
-            if !self.platform.sabotaged(Sabotage::SnapshotUnwritten) {
-                records.push(Record::Snapshot(id, snapshot.clone()));
-            }
-        }
-        let entries = ready.take_entries();
-        let last = entries.last().map(|entry| LogIndex(entry.index));
-        if !entries.is_empty() {
-            group.node.mut_store().append(&entries);
-            records.push(Record::Append(id, group::appended(&self.platform, id, &entries)));
-        }
-        let must_sync = ready.must_sync();
-        group.node.advance_append_async(ready);
-        group.tell_commit(&self.platform);
-
-        let waiting = Waiting { group: id, number, last, hard_state: written, snapshot, messages };
-        if must_sync {
-            group.unsynced += 1;
-            self.gathering.waiting.push(waiting);
-        } else if group.unsynced > 0 {
-            // Nothing of its own to write, but it must not overtake what was ready before it.
-            group.unsynced += 1;
-            let gathered = self.gathering.waiting.iter().any(|earlier| earlier.group == id);
-            let busy = self.in_flight.back_mut().filter(|_| !gathered);
-            busy.map_or(&mut self.gathering.waiting, |busy| &mut busy.waiting).push(waiting);
-        } else {
-            group.node.on_persist_ready(number);
-            self.send(id, waiting.messages);
-        }
-        // A leader may replicate while its own disk works: its own copy counts only after the sync (Raft thesis,
-        // 10.2.1).
-        self.send(id, immediate);
-        self.apply(id, &committed)?;
-        self.look(id);
-        Ok(())
-    }
-
-    /// The log has synced its oldest batch: what it promises may be said.
-    fn persisted(&mut self, persisted: Persisted) -> Result<(), DriverError> {
-        let batch = self.in_flight.pop_front().expect("the log reports each batch once");
-        for Waiting { group: id, number, last, hard_state, snapshot, messages } in batch.waiting {
-            let Some(group) = self.groups.get_mut(&id) else { continue };
-            group.unsynced -= 1;
-            group.node.on_persist_ready(number);
-            if self.platform.sabotaged(Sabotage::CommitAlone) && group.leads() {
-                group.node.raft.raft_log.commit_to(last.map_or(0, |last| last.0));
-            }
-            if let Some(last) = last.or(snapshot.as_ref().map(|snapshot| snapshot.index)) {
-                self.platform.observe(Observation::Persisted { group: id, last });
-            }
-            if let Some(HardState { term, commit, .. }) = hard_state {
-                group.term_written = group.term_written.max(term.0);
-                self.platform.observe(Observation::HardStatePersisted { group: id, term, commit });
-            }
-            if let Some(snapshot) = snapshot {
-                group.installing -= 1;
-                group.node.advance_apply_to(snapshot.index.0);
-                self.restore(id, &snapshot)?;
-                self.tell_members(id, snapshot.index);
-                if id == GroupId::META {
-                    self.forget_gone();
-                }
-            }
-            self.send(id, messages);
-            self.look(id);
-        }
-        self.recorded(batch.known);
-        self.wrote_whole(&batch.whole);
-        for id in persisted.pinning {
-            self.compact(id);
-        }
-        Ok(())
-    }
-
-    fn send(&mut self, id: GroupId, messages: Vec<Message>) {
+    pub(super) fn send(&mut self, id: GroupId, messages: Vec<Message>) {
         for mut message in messages {
             let to = NodeId(message.to);
             if let Some(group) = self.groups.get_mut(&id) {

@@ -170,6 +170,11 @@ impl Group {
         self.weight.entries > 0
     }
 
+    /// The entries that were handed to the write-ahead log and are not applied.
+    pub(crate) fn unapplied(&self) -> impl Iterator<Item = &Entry> {
+        self.node.store().after(self.node.raft.raft_log.applied)
+    }
+
     /// Whether there is a state to snapshot: something was applied, and no other snapshot is being installed.
     pub(crate) fn can_compact(&self) -> bool {
         self.installing == 0 && self.node.raft.raft_log.applied > 0

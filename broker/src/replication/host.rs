@@ -62,6 +62,9 @@ pub trait Host: 'static {
     /// Mail has come from another node's host.
     fn take_mail(&self, from: NodeId, payload: &Bytes);
 
+    /// The group's replica cannot catch up, for lack of room on the disk. Called again as long as that lasts.
+    fn stays_behind(&self, _group: GroupId) {}
+
     /// Pages that were in memory are on disk.
     fn pages_written(&self) {}
 

@@ -109,6 +109,11 @@ impl GroupLog {
         self.snapshot = None;
     }
 
+    /// The entries after `index`.
+    pub(crate) fn after(&self, index: u64) -> impl Iterator<Item = &Entry> {
+        self.entries.range(self.entries.partition_point(|entry| entry.index <= index)..)
+    }
+
     /// Index and term of the last entry.
     pub(crate) fn last(&self) -> (u64, u64) {
         self.entries.back().map_or(self.before, |entry| (entry.index, entry.term))

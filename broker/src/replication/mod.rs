@@ -10,6 +10,7 @@
 //! on every replica.
 
 mod apply;
+mod batches;
 mod detour;
 mod driver;
 mod election;
@@ -27,6 +28,7 @@ mod operate;
 mod paging;
 mod probation;
 mod reconcile;
+mod room;
 mod send_queue;
 mod succession;
 mod tamper;

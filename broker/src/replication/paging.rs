@@ -3,24 +3,26 @@
 //! A snapshot says which pages it needs, and its leader sends it as it is. The follower asks for those that it lacks, a
 //! few at a time, writes each to its own disk, and takes the snapshot once it has them all. So neither end has more
 //! than these few in memory, and after an interruption only what is still missing is sent. The leader keeps what it has
-//! offered, although its queue moves on.
+//! offered, although its queue moves on. Replicas mostly fill their pages alike, so a follower has those already that
+//! were in the queue when it fell behind.
 //!
-//! A follower keeps its old state until it has the new one, so its disk needs room for both. If it has not, the
+//! A follower keeps its old state until it has the new one, so its disk needs room for what is new. If it has not, the
 //! follower asks for nothing and its disk counts as nearly full. Then publishers wait, consumers shorten the queue, and
-//! one of the leader's next offers fits.
+//! one of the leader's next offers fits. The follower's own clients of that queue have to go to another node for this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use raft::{ProgressState, SnapshotStatus, eraftpb::Message};
 
 use crate::{
-    platform::{GroupId, NodeId, Platform, Sabotage},
+    platform::{GroupId, LogIndex, NodeId, Platform, Sabotage},
     replication::{
         driver::Driver,
         group::Group,
         host::Host,
         inputs::Input,
+        room::COPIES,
         wire::{Frame, WireMessage},
     },
     storage::{Page, PagePlace, Record, Snapshot, begin_naming, named_in},
@@ -36,6 +38,9 @@ const ASK_AGAIN_TICKS: u64 = 20;
 
 /// Ticks without a page, or without a question for one, after which the snapshot is given up.
 const PATIENCE_TICKS: u64 = 200;
+
+/// The same for a follower whose disk is nearly full: it has probably declined.
+const LOW_DISK_PATIENCE_TICKS: u64 = 40;
 
 /// Ticks after which a snapshot that had no room counts no more, if no other was offered.
 const DECLINED_TICKS: u64 = 3 * PATIENCE_TICKS;
@@ -72,8 +77,19 @@ struct Incoming {
     complete: bool,
 }
 
+impl Incoming {
+    /// What the disk needs room for yet.
+    fn unwritten_bytes(&self) -> u64 {
+        let snapshot = self.message.snapshot.as_ref().filter(|_| !self.complete);
+        let state = snapshot.map_or(0, |snapshot| COPIES * snapshot.data.len() as u64);
+        state + self.missing.keys().map(PagePlace::total).sum::<u64>()
+    }
+}
+
 struct Declined {
     bytes: u64,
+    /// The snapshot's.
+    index: LogIndex,
     /// In ticks.
     at: u64,
 }
@@ -93,6 +109,22 @@ impl Transfers {
         self.incoming.remove(&group);
         self.declined.remove(&group);
         self.offered.retain(|(of, _), _| *of != group);
+    }
+
+    /// The groups whose own snapshots wait until their pages are durable.
+    pub(super) fn early(&self) -> impl Iterator<Item = GroupId> {
+        self.early.iter().map(|(id, _)| *id)
+    }
+
+    /// What the snapshots that wait for pages are going to write, in bytes.
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        let early = self.early.iter().map(|(_, snapshot)| snapshot.data.len() as u64);
+        early.chain(self.incoming.values().map(Incoming::unwritten_bytes)).sum()
+    }
+
+    /// What the snapshots would have written that had no room.
+    pub(super) fn declined_bytes(&self) -> u64 {
+        self.declined.values().map(|declined| declined.bytes).sum()
     }
 }
 
@@ -145,10 +177,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn offer_pages(&mut self, id: GroupId, message: &Message) {
         let (places, _) = named_in(&message.get_snapshot().data);
         let pages: Vec<Page> = places.iter().filter_map(|place| self.pages.recall(place)).collect();
-        if !pages.is_empty() {
-            self.transfers
-                .offered
-                .insert((id, NodeId(message.to)), Offered { pages, since: self.ticks, asked: self.ticks });
+        let to = (id, NodeId(message.to));
+        if !pages.is_empty() || !self.transfers.offered.contains_key(&to) {
+            self.transfers.offered.insert(to, Offered { pages, since: self.ticks, asked: self.ticks });
         }
     }
 
@@ -157,19 +188,24 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let Some(snapshot) = &message.snapshot else { return Some(message) };
         let (places, _) = named_in(&snapshot.data);
         let declined_before = self.transfers.declined.remove(&id).is_some();
-        // Replicas fill their pages alike: what is at the same place here may be the very same.
-        if self.pages.have_written(&places) {
-            return Some(message);
-        }
-        let known = self.transfers.incoming.remove(&id).filter(|known| known.from == from);
-        let here = known.map(|known| known.here).unwrap_or_default();
-        let here: BTreeMap<_, _> = here.into_iter().filter(|(place, _)| places.contains(place)).collect();
-        let missing: BTreeMap<_, _> =
-            places.into_iter().filter(|place| !here.contains_key(place)).map(|place| (place, None)).collect();
-        let bytes: u64 = missing.keys().map(|place| place.total()).sum();
-        let others = self.transfers.incoming.values().flat_map(|incoming| incoming.missing.keys());
-        if bytes > 0 && !self.pages.has_room_for(bytes + others.map(|place| place.total()).sum::<u64>()) {
-            if !declined_before {
+        // What is at the same place here may be the very same.
+        let written = self.pages.have_written(&places);
+        let known = if written { None } else { self.transfers.incoming.remove(&id) };
+        self.pages.room().release(known.as_ref().map_or(0, Incoming::unwritten_bytes));
+        let mut fetched = known.filter(|known| known.from == from).map(|known| known.here).unwrap_or_default();
+        let mut here = self.pages.alike(id, &places);
+        // One that was taken for another place before must not stand for two.
+        let taken: BTreeSet<PagePlace> = here.values().map(Page::place).collect();
+        fetched.retain(|_, page| !taken.contains(&page.place()));
+        here.extend(places.iter().filter_map(|place| fetched.remove_entry(place)));
+        let missing = places.into_iter().filter(|place| !written && !here.contains_key(place));
+        let (index, missing) = (snapshot.index, missing.map(|place| (place, None)).collect());
+        let incoming = Incoming { from, message, here, missing, moved: self.ticks, complete: false };
+        let bytes = incoming.unwritten_bytes();
+        if id != GroupId::META && !self.pages.room().try_reserve(bytes) {
+            if declined_before {
+                self.host.stays_behind(id);
+            } else {
                 tracing::warn!(
                     group = %id,
                     "the disk has no room for the {} MB with which {id} would catch up: publishers wait until the \
@@ -177,12 +213,13 @@ impl<P: Platform, H: Host> Driver<P, H> {
                     bytes.div_ceil(1 << 20)
                 );
             }
-            self.transfers.declined.insert(id, Declined { bytes, at: self.ticks });
+            self.transfers.declined.insert(id, Declined { bytes, index, at: self.ticks });
             return None;
         }
-        self.transfers
-            .incoming
-            .insert(id, Incoming { from, message, here, missing, moved: self.ticks, complete: false });
+        if written {
+            return Some(incoming.message);
+        }
+        self.transfers.incoming.insert(id, incoming);
         self.ask_for_pages(id);
         None
     }
@@ -213,7 +250,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 let places: Vec<PagePlace> = places.iter().map(|place| incoming.here[place].place()).collect();
                 snapshot.data = [&begin_naming(&places), state].concat().into();
             }
-            self.receive(from, id, message);
+            self.step(from, id, message);
         }
     }
 
@@ -225,6 +262,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if place.fits(&contents, &index) && incoming.missing.remove(&place).is_some() {
             incoming.here.insert(place, self.pages.put(contents, index));
             incoming.moved = self.ticks;
+            self.pages.room().spend(place.total());
             self.ask_for_pages(id);
         }
     }
@@ -258,15 +296,27 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn watch_transfers(&mut self) {
         let now = self.ticks;
         self.transfers.incoming.retain(|_, incoming| now - incoming.moved < PATIENCE_TICKS);
-        self.transfers.declined.retain(|_, declined| now - declined.at < DECLINED_TICKS);
-        self.pages.say_wanted(self.transfers.declined.values().map(|declined| declined.bytes).sum());
+        let lacks = |id: &GroupId, index: LogIndex| {
+            self.groups.get(id).is_some_and(|group| group.node.raft.raft_log.committed < index.0)
+        };
+        self.transfers.declined.retain(|id, declined| now - declined.at < DECLINED_TICKS && lacks(id, declined.index));
         let waiting = self.transfers.incoming.iter().filter(|(_, incoming)| !incoming.missing.is_empty());
         for id in waiting.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.ask_for_pages(id);
         }
-        let given_up = self.transfers.offered.extract_if(.., |_, offered| now - offered.asked >= PATIENCE_TICKS);
-        for ((id, to), _) in given_up.collect::<Vec<_>>() {
-            self.offer_again(to, id);
+        let low = self.links.nodes_with_low_disks();
+        let patience = |to: &NodeId| if low.contains(to) { LOW_DISK_PATIENCE_TICKS } else { PATIENCE_TICKS };
+        let given_up = self.transfers.offered.extract_if(.., |(_, to), offered| now - offered.asked >= patience(to));
+        for ((id, to), offered) in given_up.collect::<Vec<_>>() {
+            let declined = low.contains(&to) && self.groups.get(&id).is_some_and(|it| waits_for_snapshot(it, to));
+            if declined {
+                // The queue may be shorter by now.
+                self.compact(id);
+            }
+            // Nobody asks for anything of a snapshot without pages, however long it is under way.
+            if declined || !offered.pages.is_empty() {
+                self.offer_again(to, id);
+            }
         }
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 
 use crate::{
-    platform::{Chaos, Platform, Sabotage},
+    platform::{Chaos, Disk, Platform, Sabotage},
     replication::inputs::{Input, LogError, Persisted},
     storage::{Pages, Record, StorageError, Wal},
 };
@@ -37,12 +37,11 @@ pub(crate) async fn run<P: Platform>(
             wal.write_and_sync(&records).await
         };
         let tidied = if synced.is_ok() { tidy(&platform, &pages, &records).await } else { Ok(()) };
-        let has_snapshot = records.iter().any(|record| matches!(record, Record::Snapshot(..)));
-        let given = if has_snapshot && pages.is_short() { wal.give_back().await } else { Ok(()) };
+        let given = if synced.is_ok() { give_back(&mut wal, &pages).await } else { Ok(()) };
         match synced.and(tidied).and(given) {
             Ok(()) if early => {}
             Ok(()) => {
-                let short = pages.is_short();
+                let short = pages.room().is_short();
                 let pinning = if short { wal.pinning_groups_of_a_small_log() } else { wal.pinning_groups() };
                 report(&inputs, Input::Persisted(Persisted { pinning }));
             }
@@ -82,6 +81,18 @@ async fn tidy<P: Platform>(platform: &P, pages: &Pages<P::Disk>, records: &[Reco
         changed = true;
     }
     if changed { pages.sweep().await } else { Ok(()) }
+}
+
+/// Leaves room for a restart, and on a disk that is nearly full removes all that nobody needs.
+async fn give_back<D: Disk>(wal: &mut Wal<D>, pages: &Pages<D>) -> Result<(), StorageError> {
+    if pages.room().is_limited() {
+        wal.end_long_segment().await?;
+    }
+    if pages.room().is_short() {
+        wal.give_back().await?;
+        pages.give_back().await?;
+    }
+    Ok(())
 }
 
 /// Cuts off what comes after the first group's records, if there is more: one group's log does not wait for another's,

@@ -2,7 +2,8 @@
 //!
 //! Segments are only ever removed from the old end. A segment is needed by a group that has its latest snapshot, its
 //! latest hard state or one of its live entries in it. Hard states are small: each new segment begins with all of
-//! them, so they never keep an old one. Entries and snapshots move when the group takes a new snapshot.
+//! them, so they never keep an old one. Entries and snapshots move when the group takes a new snapshot, and entries
+//! that no snapshot can cover yet when they are appended again.
 
 use std::collections::{BTreeMap, VecDeque};
 

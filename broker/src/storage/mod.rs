@@ -15,6 +15,7 @@ mod incarnation;
 mod pages;
 mod recovery;
 mod replace;
+mod room;
 mod segment;
 mod wal;
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES};
+use super::{RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES, room::DiskRoom};
 use crate::{
     format,
     platform::{Disk, File, GroupId, LogIndex, OpenMode},
@@ -117,12 +117,7 @@ pub struct Pages<D: Disk> {
     open: Rc<RefCell<Option<Open<D::File>>>>,
     /// Files that nobody needs, to be written over.
     spare: Rc<RefCell<Vec<u64>>>,
-    /// The disk is nearly full.
-    short: Rc<Cell<bool>>,
-    /// Bytes that pages from other nodes may still take; `None`: any.
-    room: Rc<Cell<Option<u64>>>,
-    /// Bytes of pages from other nodes for which there was no room.
-    wanted: Rc<Cell<u64>>,
+    room: Rc<DiskRoom>,
 }
 
 /// The file that was written to last.
@@ -134,8 +129,7 @@ struct Open<F> {
 impl<D: Disk> Clone for Pages<D> {
     fn clone(&self) -> Self {
         let (known, open, spare) = (Rc::clone(&self.known), Rc::clone(&self.open), Rc::clone(&self.spare));
-        let (short, room, wanted) = (Rc::clone(&self.short), Rc::clone(&self.room), Rc::clone(&self.wanted));
-        Self { disk: self.disk.clone(), known, open, spare, short, room, wanted }
+        Self { disk: self.disk.clone(), known, open, spare, room: Rc::clone(&self.room) }
     }
 }
 
@@ -179,15 +173,8 @@ impl<D: Disk> Pages<D> {
     /// [`StorageError::Corrupt`] if one is missing or damaged; [`StorageError::Io`].
     pub async fn recover(disk: D, groups: &BTreeMap<GroupId, RecoveredGroup>) -> Result<Self, StorageError> {
         let known = Known { file_bytes: PAGE_FILE_BYTES, ..Known::default() };
-        let pages = Self {
-            disk,
-            known: Rc::new(known.into()),
-            open: Rc::default(),
-            spare: Rc::default(),
-            short: Rc::default(),
-            room: Rc::default(),
-            wanted: Rc::default(),
-        };
+        let pages =
+            Self { disk, known: Rc::new(known.into()), open: Rc::default(), spare: Rc::default(), room: Rc::default() };
         let names = pages.disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
         let there: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
         pages.known.borrow_mut().file = there.iter().max().map_or(1, |last| last + 1);
@@ -220,29 +207,9 @@ impl<D: Disk> Pages<D> {
         self.known.borrow().file_bytes
     }
 
-    /// Whether the disk is nearly full: then the log gives back at once what it can.
-    pub(crate) fn say_short(&self, short: bool) {
-        self.short.set(short);
-    }
-
-    pub(crate) fn is_short(&self) -> bool {
-        self.short.get()
-    }
-
-    pub(crate) fn say_room(&self, bytes: Option<u64>) {
-        self.room.set(bytes);
-    }
-
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
-        self.room.get().is_none_or(|room| bytes <= room)
-    }
-
-    pub(crate) fn say_wanted(&self, bytes: u64) {
-        self.wanted.set(bytes);
-    }
-
-    pub(crate) fn wanted_bytes(&self) -> u64 {
-        self.wanted.get()
+    /// The room on the disk, which pages share with the log.
+    pub(crate) fn room(&self) -> &DiskRoom {
+        &self.room
     }
 
     /// Bytes on disk that can be written over.
@@ -286,6 +253,19 @@ impl<D: Disk> Pages<D> {
         let known = self.known.borrow();
         let (found, page) = known.pages.get(&(place.file, place.offset))?;
         if found == place { page.upgrade().map(Page) } else { None }
+    }
+
+    /// The pages that the group's newest snapshot names and that hold the same as another node's at `places`, by these.
+    /// None stands for two.
+    pub(crate) fn alike(&self, group: GroupId, places: &[PagePlace]) -> BTreeMap<PagePlace, Page> {
+        let anywhere = |place: PagePlace| PagePlace { file: 0, offset: 0, ..place };
+        let known = self.known.borrow();
+        let newest = known.named.get(&group).and_then(VecDeque::back);
+        let mut own: BTreeMap<PagePlace, Vec<&Page>> = BTreeMap::new();
+        for (page, _) in newest.iter().flat_map(|named| named.pages.iter().rev()) {
+            own.entry(anywhere(page.place())).or_default().push(page);
+        }
+        places.iter().filter_map(|&place| Some((place, own.get_mut(&anywhere(place))?.pop()?.clone()))).collect()
     }
 
     /// Bytes of the pages that are to be written.
@@ -445,6 +425,14 @@ impl<D: Disk> Pages<D> {
             } else {
                 self.remove(number).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// Removes the files that were kept to be written over.
+    pub(crate) async fn give_back(&self) -> Result<(), StorageError> {
+        for number in self.spare.take() {
+            self.remove(number).await?;
         }
         Ok(())
     }

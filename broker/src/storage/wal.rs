@@ -214,7 +214,8 @@ impl<D: Disk> Wal<D> {
     }
 
     /// The groups that keep old segments on disk, once the log takes much more space than what lives in it. A new
-    /// [`Record::Snapshot`] of each (also of the same index as its last) lets the log shrink at a later roll.
+    /// [`Record::Snapshot`] of each (also of the same index as its last) lets the log shrink at a later roll, unless
+    /// the group has old entries behind it: those have to be appended again.
     pub fn pinning_groups(&self) -> Vec<GroupId> {
         self.pinning(compaction::SEGMENTS_FLOOR)
     }
@@ -299,6 +300,19 @@ impl<D: Disk> Wal<D> {
     fn ahead(&self, end: u64) -> u64 {
         let most = self.config.segment_bytes / GROWTHS;
         if self.frame.len() * LARGE_SHARE > most { 0 } else { most.min(self.config.segment_bytes.saturating_sub(end)) }
+    }
+
+    /// Ends the last segment if a large batch has made it much too long: a restart needs room for a copy of it.
+    pub(crate) async fn end_long_segment(&mut self) -> Result<(), StorageError> {
+        if self.state.failed.get() {
+            return Err(StorageError::Failed);
+        }
+        if self.current().bytes >= 2 * self.config.segment_bytes {
+            let guard = FailGuard::arm(&self.state);
+            self.roll().await?;
+            guard.disarm();
+        }
+        Ok(())
     }
 
     /// Goes on in a new segment.

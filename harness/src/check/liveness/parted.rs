@@ -3,17 +3,19 @@
 //! A client that leaves says so. Any other loss must have a cause: a fault that named the client or its node, or the
 //! node's own end, not long before. Where the client itself gave up waiting for an answer, a fault anywhere explains
 //! it, for the queue may have had no leader; so it does where the node says that there was none. Who keeps a message
-//! for too long loses its channel rightly.
+//! for too long loses its channel rightly, and so does a client of a node that has no room to catch up.
 
 use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
 };
 
+use warren::platform::{NodeId, Observation};
+
 use crate::{
     check::{
         evidence::{
-            ledger::Ledger,
+            ledger::{Ledger, Position},
             verdict::{Witness, seconds},
         },
         liveness::kept::{Kept, may_be_kept},
@@ -53,6 +55,9 @@ const IN_VAIN: [&str; 2] = ["no outcome within", "no answer"];
 /// What Warren says of a queue to whoever leaves before it is known that his last acks count.
 const WITHOUT_LEADER: &str = "no leader within reach";
 
+/// What Warren says to the clients of a replica that is behind and cannot catch up yet.
+const BEHIND: &str = "no room to catch up";
+
 /// How a broker refuses a publish in a transaction, where there is no `basic.nack`.
 const COMMIT_REFUSED: &str = "partial tx completion";
 
@@ -89,6 +94,9 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         if ledger.topology.explains(reason, channel.client, at) {
             continue;
         }
+        if reason.contains(BEHIND) && catches_up_later(ledger, channel.node, at) {
+            continue;
+        }
         let now = event.at.0;
         if may_be_kept(ledger) && kept.get_or_init(|| Kept::of(ledger)).explains(ledger, reason, *id, now) {
             continue;
@@ -121,6 +129,14 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         }
     }
     (checked, None)
+}
+
+/// Whether the node takes a snapshot in place of its state after `at`: then it was behind.
+fn catches_up_later(ledger: &Ledger<'_>, node: NodeId, at: Position) -> bool {
+    ledger.history.events[at..].iter().any(|event| {
+        let EventKind::Observed { node: of, observation } = &event.kind else { return false };
+        *of == node && matches!(observation, Observation::SnapshotInstalled { .. })
+    })
 }
 
 /// Since when each channel's oldest publish waits that never had an answer, in virtual nanoseconds.

@@ -113,6 +113,13 @@ fn a_connection_that_is_lost_without_a_fault_is_reported() {
 }
 
 #[test]
+fn a_node_may_send_clients_away_for_lack_of_room_only_if_it_is_behind() {
+    let sent_away = || consuming(&[]).lost_by(CHANNEL, "320 - this node's disk has no room to catch up with a queue");
+    end(sent_away().tell(N1, snapshot(5, 1, 7))).accepted(Liveness);
+    end(sent_away().tell(N2, snapshot(5, 1, 7))).rejected(Liveness, "although no fault had touched either");
+}
+
+#[test]
 fn an_answer_that_never_came_is_explained_by_any_fault_and_by_nothing_else() {
     let in_vain = |story: Story| {
         let story = story.publish(m(1)).wait(6).outcome(m(1), PublishOutcome::Unknown);
