@@ -73,6 +73,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let kept = OnceCell::new();
     // Whoever was asked to hold back has to wait. That it is not for ever is looked after elsewhere.
     let mut blocked = BTreeSet::new();
+    let mut unblocked: BTreeMap<ChannelId, u64> = BTreeMap::new();
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (id, reason) = match &event.kind {
             EventKind::ChannelLost { channel, reason } => (channel, reason),
@@ -82,6 +83,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             }
             EventKind::Unblocked { channel } => {
                 blocked.remove(channel);
+                unblocked.insert(*channel, event.at.0);
                 continue;
             }
             _ => continue,
@@ -106,7 +108,8 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             continue;
         }
         let asked = waiting.get(id).copied().filter(|_| in_vain).unwrap_or(now).min(now);
-        if in_vain && now - asked < PATIENCE_MIN {
+        // The time for which it was held back is no time in which the broker owed an answer.
+        if in_vain && now - asked.max(unblocked.get(id).copied().unwrap_or(0)) < PATIENCE_MIN {
             continue;
         }
         let from = asked.saturating_sub(LATE_MAX);

@@ -130,6 +130,17 @@ fn an_answer_that_never_came_is_explained_by_any_fault_and_by_nothing_else() {
 }
 
 #[test]
+fn a_publisher_that_was_held_back_until_a_moment_ago_has_not_waited_in_vain() {
+    let in_vain = |held, free| {
+        let story = consuming(&[]).publish(m(1)).event(EventKind::Blocked { channel: PUB }).wait(held);
+        let story = story.event(EventKind::Unblocked { channel: PUB }).wait(free);
+        end(story.outcome(m(1), PublishOutcome::Unknown).lost_by(PUB, "no outcome within 7s"))
+    };
+    in_vain(6, 1).accepted(Liveness);
+    in_vain(1, 6).rejected(Liveness, "pub-1 lost channel 0 to n1");
+}
+
+#[test]
 fn a_node_that_runs_and_takes_no_clients_after_the_heal_is_reported() {
     let drain = |asked: &[NodeId]| {
         let story = consuming(&[]).lost(CHANNEL).healed().wait(6).event(EventKind::DrainBegan);
