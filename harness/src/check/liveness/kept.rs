@@ -13,7 +13,7 @@ use crate::{
         },
         queues::settles::words,
     },
-    history::{ChannelId, nanos},
+    history::{ChannelId, EventKind, nanos},
 };
 
 /// Whether a broker, Warren or RabbitMQ, closed a channel with this answer because its client kept a message for too
@@ -72,7 +72,7 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     }
     let timeout = timeout(ledger);
     let patience = timeout + (timeout / 10).min(LOOK_MAX) + ARRIVAL_MAX;
-    let mut checked = 0;
+    let (mut checked, stalls) = (0, stalls(ledger));
     for (channel, kept) in Kept::of(ledger).0 {
         let Some(known) = ledger.channels.get(&channel) else { continue };
         // The broker may begin to count anew once it is left alone.
@@ -81,7 +81,12 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         for (at, since, until) in kept {
             checked += 1;
             let until = until.min(end);
-            if counts_from(since, until).is_some_and(|since| until > since.saturating_add(patience)) {
+            let is_overdue = |since: u64| {
+                let due = since.saturating_add(patience);
+                let overlap = |(from, to): &(u64, u64)| until.min(*to).saturating_sub(since.max(*from));
+                until > due && until - due > stalls.get(&channel).into_iter().flatten().map(overlap).sum()
+            };
+            if counts_from(since, until).is_some_and(is_overdue) {
                 let sentence = format!(
                     "{} kept a message from {} on for {}, and its channel {} lived on, although the broker grants {}",
                     ledger.client(channel),
@@ -95,6 +100,37 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         }
     }
     (checked, None)
+}
+
+/// From when until when each channel waited for a queue to attach or detach a consumer while some fault was under way,
+/// in nanoseconds. A channel does one thing at a time, so the broker does not look at its messages meanwhile.
+fn stalls(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
+    let mut unanswered: BTreeMap<ChannelId, (u64, u32)> = BTreeMap::new();
+    let mut stalls: BTreeMap<ChannelId, Vec<(u64, u64)>> = BTreeMap::new();
+    let mut note = |channel, from, to| {
+        if ledger.calm().disturbed(from, to) {
+            stalls.entry(channel).or_default().push((from, to));
+        }
+    };
+    for event in &ledger.history.events {
+        match event.kind {
+            EventKind::Subscribe { channel, .. } | EventKind::Cancel { channel, .. } => {
+                unanswered.entry(channel).or_insert((event.at.0, 0)).1 += 1;
+            }
+            EventKind::Subscribed { channel, .. } | EventKind::Unsubscribed { channel, .. } => {
+                let Some((from, requests)) = unanswered.remove(&channel) else { continue };
+                note(channel, from, event.at.0);
+                unanswered.extend((requests > 1).then_some((channel, (event.at.0, requests - 1))));
+            }
+            EventKind::ChannelLost { channel, .. } => {
+                if let Some((from, _)) = unanswered.remove(&channel) {
+                    note(channel, from, event.at.0);
+                }
+            }
+            _ => {}
+        }
+    }
+    stalls
 }
 
 /// In nanoseconds.

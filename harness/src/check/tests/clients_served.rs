@@ -221,3 +221,15 @@ fn a_client_that_keeps_a_message_is_to_lose_its_channel_and_nobody_else() {
     end(keeping(5).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
     end(keeping(1).ack(CHANNEL, 1).wait(4).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault");
 }
+
+#[test]
+fn the_time_in_which_a_fault_keeps_a_channel_waiting_for_its_queue_is_not_held_against_the_timeout() {
+    const ANSWER: &str = "406 delivery acknowledgement on channel 1 timed out";
+    let (channel, queue) = (CHANNEL, ORDERS);
+    let slow_queue = |story: Story| story.hit(&[Victim::Node(N2), Victim::Node(N3)]).wait(10).over();
+    let subscribed = || keeping(0).event(EventKind::Subscribed { channel, queue });
+    let cancelled = slow_queue(subscribed().wait(8).event(EventKind::Cancel { channel, queue }));
+    let cancelled = cancelled.event(EventKind::Unsubscribed { channel, queue });
+    end(cancelled.lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
+    end(slow_queue(subscribed().wait(8)).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "kept a message from");
+}
