@@ -115,8 +115,8 @@ fn a_connection_that_is_lost_without_a_fault_is_reported() {
 #[test]
 fn a_node_may_send_clients_away_for_lack_of_room_only_if_it_is_behind() {
     let sent_away = || consuming(&[]).lost_by(CHANNEL, "320 - this node's disk has no room to catch up with a queue");
-    end(sent_away().tell(N1, snapshot(5, 1, 7))).accepted(Liveness);
-    end(sent_away().tell(N2, snapshot(5, 1, 7))).rejected(Liveness, "although no fault had touched either");
+    end(sent_away().tell(N1, snapshot(1, 1, 7))).accepted(Liveness);
+    end(sent_away().tell(N2, snapshot(1, 1, 7))).rejected(Liveness, "although no fault had touched either");
 }
 
 #[test]
