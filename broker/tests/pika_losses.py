@@ -10,6 +10,9 @@ the queue stands still. It must not come back empty.
 founder-first: one founder grows to three nodes. All go down, and the founder comes back first, without its disk. With
 --rejoin it must wait for the others, and then have their messages.
 
+founder-too-early: the same without --rejoin. The founder begins a second cluster, and must confirm nothing more once it
+hears of the first.
+
 Needs pika (pip install pika). Uses free loopback ports and a temporary folder; stops only what it started.
 """
 
@@ -152,7 +155,8 @@ def wiped_founders(cluster):
     print("the founders take no clients: what the two others have is left as it is")
 
 
-def founder_first(cluster):
+def lose_only_founder(cluster):
+    """Leaves three nodes down, two of them with ten messages, and the founder without its disk."""
     cluster.founders = ("n1",)
     cluster.start("n1")
     cluster.wait_ready("n1")
@@ -168,6 +172,10 @@ def founder_first(cluster):
     for node in ("n1", *LATER):
         cluster.kill(node)
     cluster.wipe("n1")
+
+
+def founder_first(cluster):
+    lose_only_founder(cluster)
     cluster.start("n1", "--rejoin")
     # Longer than a founder listens by itself.
     time.sleep(5)
@@ -180,10 +188,47 @@ def founder_first(cluster):
     print("the founder has waited, and has the messages of the others")
 
 
+def is_blocked(cluster):
+    """Whether n1 blocks a publisher, in place of confirming its message."""
+    address = pika.ConnectionParameters("127.0.0.1", cluster.client_port["n1"], blocked_connection_timeout=1)
+    try:
+        with pika.BlockingConnection(address) as connection:
+            channel = connection.channel()
+            channel.queue_declare(QUEUE, durable=True, arguments=QUORUM)
+            channel.confirm_delivery()
+            publish(channel, b"x")
+    except pika.exceptions.ConnectionBlockedTimeout:
+        return True
+    return False
+
+
+def await_blocked(cluster, wanted, failure):
+    deadline = time.monotonic() + 20
+    while is_blocked(cluster) != wanted:
+        if time.monotonic() > deadline:
+            raise Failed(failure)
+        time.sleep(0.2)
+
+
+def founder_too_early(cluster):
+    lose_only_founder(cluster)
+    cluster.start("n1")
+    cluster.wait_ready("n1")
+    await_blocked(cluster, False, "n1 takes no messages, although it has heard of nobody")
+    for node in LATER:
+        cluster.start(node)
+    await_blocked(cluster, True, "n1 goes on confirming messages beside the cluster that it has forgotten")
+    for node in LATER:
+        cluster.kill(node)
+    await_blocked(cluster, False, "n1 takes no messages, although the older cluster was stopped")
+    print("the founder has blocked its publishers for as long as the older cluster was there")
+
+
 SCENES = {
     "deleted-while-published": deleted_while_published,
     "wiped-founders": wiped_founders,
     "founder-first": founder_first,
+    "founder-too-early": founder_too_early,
 }
 
 

@@ -252,7 +252,7 @@ impl InvariantResult {
     }
 
     /// When the promise was broken, in nanoseconds: at the last of its deeds. The end of time without one.
-    fn broken_ns(&self) -> u64 {
+    pub fn broken_ns(&self) -> u64 {
         self.deeds().map(|event| event.at_ns).max().unwrap_or(u64::MAX)
     }
 

@@ -246,6 +246,7 @@ impl<P: Platform> Channel<P> {
             self.parts.blockade.stop(match shortage {
                 Shortage::Memory => LOW_ON_MEMORY,
                 Shortage::Disk => LOW_ON_DISK,
+                Shortage::Veto => "an older cluster of the same founders is there",
             });
             // Some way below, or publishers would be stopped and let go for each message.
             self.meanwhile(async move { cluster.has_room(enough).await }).await;

@@ -215,6 +215,7 @@ impl<P: Platform> Host for ClusterHost<P> {
         inner.give_up_lost_nodes();
         inner.bury_ended();
         inner.keep_memory();
+        inner.heed_veto();
     }
 }
 

@@ -29,6 +29,7 @@ mod room;
 mod status;
 mod tamper;
 mod transient;
+mod veto;
 
 use std::{
     cell::{Cell, OnceCell, Ref, RefCell},
@@ -145,6 +146,8 @@ struct Inner<P: Platform> {
     barriers: Barriers,
     clients: Clients,
     room: Room,
+    /// For so many more ticks publishers wait, since an older cluster of the same founders is there.
+    veto_ticks: Cell<u64>,
     pages: OnceCell<Pages<P::Disk>>,
     /// See [`Cluster::is_leaving`].
     leaving: Cell<bool>,
@@ -201,6 +204,7 @@ impl<P: Platform> Cluster<P> {
             barriers: Barriers::default(),
             clients: Clients::default(),
             room: Room::default(),
+            veto_ticks: Cell::new(0),
             pages: OnceCell::new(),
             leaving: Cell::default(),
             left: Notify::new(),

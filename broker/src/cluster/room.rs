@@ -100,11 +100,13 @@ impl Room {
     }
 }
 
-/// What a node may be short of.
+/// Why publishers have to wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
     Memory,
     Disk,
+    /// See [`super::veto`].
+    Veto,
 }
 
 impl<P: Platform> Inner<P> {
@@ -153,6 +155,9 @@ impl<P: Platform> Cluster<P> {
     /// What the node is short of, if its queues may hold `bytes` in memory. All nodes are short of disk if one is, as
     /// in RabbitMQ: each has its replicas.
     pub(crate) fn shortage(&self, bytes: u64) -> Option<Shortage> {
+        if self.inner.veto_ticks.get() > 0 {
+            return Some(Shortage::Veto);
+        }
         if self.inner.room.is_short_of_disk() {
             return Some(Shortage::Disk);
         }

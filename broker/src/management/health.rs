@@ -40,6 +40,7 @@ impl<P: Platform> Management<P> {
                 let resource = match shortage {
                     Shortage::Memory => "memory",
                     Shortage::Disk => "disk",
+                    Shortage::Veto => "older cluster",
                 };
                 Ok(failed("There are alarms in effect in the cluster", &json!({"alarms": [{"resource": resource}]})))
             }

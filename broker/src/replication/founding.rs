@@ -15,8 +15,9 @@
 //!
 //! What remains: nobody who knows the cluster runs and reaches the founders in that time. Then a second cluster begins.
 //! The two never mix: a cluster is called by the disk of its first leader, and nodes of different clusters refuse each
-//! other, loudly. That disk is known to all who began with it, so that they know their own cluster by its name, also
-//! before they have applied it. An operator who knows better forbids the beginning ([`Founding::never_begin`]).
+//! other, loudly, and the founders take no more publishes while they hear a member of the first. That
+//! disk is known to all who began with it, so that they know their own cluster by its name, also before they have
+//! applied it. An operator who knows better forbids the beginning ([`Founding::never_begin`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -71,6 +71,8 @@ pub struct Links {
     told: Rc<RefCell<BTreeSet<String>>>,
     /// Nodes that belong to another cluster of the same founders.
     foreign: Rc<RefCell<BTreeSet<NodeId>>>,
+    /// See [`Self::take_veto`].
+    veto: Rc<Cell<Option<NodeId>>>,
     /// The driver fills it in, before there is any stream.
     founding: Rc<RefCell<Founding>>,
     /// What a node must understand to take part: see [`crate::level`].
@@ -135,6 +137,7 @@ impl Links {
             dismissed: Rc::default(),
             told: Rc::default(),
             foreign: Rc::default(),
+            veto: Rc::default(),
             founding,
             level: Rc::default(),
             disk_is_low: Rc::default(),
@@ -379,6 +382,9 @@ impl Links {
     /// Whether that is a node to talk to. Whoever knows of a cluster that this one has forgotten says so here.
     fn check(&self, hello: &Hello, expected: Option<NodeId>, driver: &DriverHandle) -> io::Result<NodeId> {
         let kinship = self.founding.borrow().kinship(hello.belongs);
+        if kinship == Kinship::Foreign && hello.cluster == self.cluster {
+            self.note_veto(hello.node);
+        }
         let refusal = if hello.version != WIRE_VERSION {
             format!("{} speaks version {} of the protocol between nodes, not {WIRE_VERSION}", hello.node, hello.version)
         } else if hello.level < self.level.get() {

@@ -39,9 +39,8 @@ pub struct Story {
 impl Story {
     /// The story of `record`'s first violation of what its scenario asks for; of `message`, if one is named.
     pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
-        let mut violated = record.violated();
-        let broken = violated.next().cloned();
-        let mut others: Vec<_> = violated.collect();
+        let mut others: Vec<_> = record.violated().collect();
+        let broken = (!others.is_empty()).then(|| others.remove(to_tell(&others)).clone());
         let names = match message {
             Some(message) => vec![message.clone()],
             None => broken.iter().flat_map(|result| messages_of(narrator, result)).take(MESSAGES_MAX).collect(),
@@ -75,6 +74,9 @@ impl Story {
                 lives.push(narrator.life(&last));
             }
         }
+        if message.is_none() && broken.is_none() {
+            prose.extend(record.reasons.iter().skip(1).map(|reason| format!("Also, {reason}.")));
+        }
         prose.extend(lives.iter().map(|life| told(narrator, life)));
         prose.extend(faults.iter().map(fault_told));
         if message.is_some() {
@@ -98,6 +100,16 @@ impl Story {
         let (also, also_explained) = others.into_iter().map(|result| (result.name.clone(), named(result))).unzip();
         Self { headline, prose, faults, broken: broken.filter(|_| message.is_none()), also, also_explained, lives }
     }
+}
+
+/// Which of the violations to tell of: the first. But a cluster that does not work at the end says little of why, if
+/// another promise was broken before.
+fn to_tell(violated: &[&InvariantResult]) -> usize {
+    if violated[0].name != Invariant::Liveness.name() {
+        return 0;
+    }
+    let required = (0..violated.len()).filter(|&place| violated[place].required);
+    required.min_by_key(|&place| violated[place].broken_ns()).unwrap_or(0)
 }
 
 /// The messages that the explanation and the witness speak of.
@@ -273,4 +285,33 @@ fn fault_told(fault: &FaultRecord) -> String {
 fn named(result: &InvariantResult) -> String {
     let how = result.explanation.as_deref().map(|sentence| format!(": {sentence}"));
     format!("{}{}", result.name, how.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_reports::{InvariantVerdict, WitnessEvent, WitnessKind};
+
+    use super::*;
+
+    fn violated(name: &str, at_ns: u64) -> InvariantResult {
+        InvariantResult {
+            name: name.to_owned(),
+            promise: String::new(),
+            verdict: InvariantVerdict::Violated,
+            required: true,
+            checked: 1,
+            unit: String::new(),
+            lost: None,
+            explanation: None,
+            witness: vec![WitnessEvent { at_ns, who: "n1".to_owned(), what: String::new(), kind: WitnessKind::Node }],
+        }
+    }
+
+    #[test]
+    fn what_broke_before_the_cluster_stopped_working_is_told_and_a_loss_in_any_case() {
+        let durability = violated("durability", 2);
+        assert_eq!(to_tell(&[&violated("liveness", 3), &durability]), 1);
+        assert_eq!(to_tell(&[&violated("liveness", 1), &durability]), 0);
+        assert_eq!(to_tell(&[&violated("no-confirmed-loss", 3), &durability]), 0);
+    }
 }

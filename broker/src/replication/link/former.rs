@@ -31,6 +31,20 @@ impl Links {
         }
     }
 
+    /// A node of another cluster of the same founders has said hello. If it is none of them, and this node is one, then
+    /// that cluster had this node as a member before its disk was emptied.
+    pub(super) fn note_veto(&self, node: NodeId) {
+        let founding = self.founding.borrow();
+        if founding.is_founder(self.node) && !founding.is_founder(node) {
+            self.veto.set(Some(node));
+        }
+    }
+
+    /// A member of the cluster that this founder has forgotten, if one has said hello since the last call.
+    pub(crate) fn take_veto(&self) -> Option<NodeId> {
+        self.veto.take()
+    }
+
     /// The nodes that belong to another cluster of the same founders.
     pub(crate) fn foreign(&self) -> Vec<NodeId> {
         self.foreign.borrow().iter().copied().collect()
