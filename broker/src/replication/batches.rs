@@ -175,7 +175,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 group.installing -= 1;
                 group.node.advance_apply_to(snapshot.index.0);
                 self.restore(id, &snapshot)?;
-                self.tell_members(id, snapshot.index);
+                // The log may have those of a later snapshot already.
+                self.tell_members(id, snapshot.index, &snapshot.members);
                 if id == GroupId::META {
                     self.forget_gone();
                 }

@@ -314,8 +314,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.node.campaign().ok();
         }
         let applied = LogIndex(group.node.raft.raft_log.applied);
+        self.tell_members(id, applied, group.members());
         self.groups.insert(id, group);
-        self.tell_members(id, applied);
         self.look(id);
         for (from, message) in self.early.take(id) {
             self.receive(from, id, message);

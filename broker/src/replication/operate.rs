@@ -93,7 +93,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             // Whoever is new takes no snapshot that does not have it among the members.
             self.outdated.insert(id);
         }
-        self.tell_members(id, LogIndex(index));
+        self.tell_members(id, LogIndex(index), self.groups[&id].members());
         let group = self.groups.get_mut(&id).expect("it was there a moment ago");
         if group.leads() && !group.members().voters.contains(&self.config.node) {
             group.hand_over();
@@ -103,8 +103,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    pub(super) fn tell_members(&self, id: GroupId, index: LogIndex) {
-        let Members { voters, learners } = self.groups[&id].members().clone();
+    pub(super) fn tell_members(&self, id: GroupId, index: LogIndex, members: &Members) {
+        let Members { voters, learners } = members.clone();
         let (voters, learners) = (voters.into(), learners.into());
         self.platform.observe(Observation::Members { group: id, index, voters, learners });
     }
