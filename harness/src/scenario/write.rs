@@ -193,7 +193,8 @@ impl Scenario {
     fn write_head(&self, out: &mut String, table: &str, name: &str, count: u32, queue: usize) {
         let _ = writeln!(out, "\n[[{table}]]");
         line(out, "name", quoted(name));
-        if count != 1 {
+        // Lockers are several unless it is said otherwise.
+        if count != 1 || table == "lockers" {
             line(out, "count", count);
         }
         line(out, "queue", quoted(&self.queues[queue].name));
