@@ -286,6 +286,9 @@ impl<P: Platform> Inner<P> {
             Effect::Settled { message } => {
                 self.platform.observe(Observation::Settled { group, message: message.0 });
             }
+            Effect::SettledAll { numbers } => {
+                numbers.for_each(|message| self.platform.observe(Observation::Settled { group, message }));
+            }
             Effect::Requeued { message } => {
                 self.platform.observe(Observation::Requeued { group, message: message.0 });
             }

@@ -36,6 +36,7 @@ impl Traffic {
                     self.redelivered += u64::from(*count > 0);
                 }
                 Effect::Settled { .. } => self.settled += 1,
+                Effect::SettledAll { numbers } => self.settled += numbers.end() - numbers.start() + 1,
                 _ => {}
             }
         }

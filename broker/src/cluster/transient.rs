@@ -240,6 +240,7 @@ impl<P: Platform> Inner<P> {
             | Effect::Detached { .. }
             | Effect::Assigned { .. }
             | Effect::Settled { .. }
+            | Effect::SettledAll { .. }
             | Effect::GivenUp { .. }
             | Effect::Ranked { .. }
             | Effect::Requeued { .. }

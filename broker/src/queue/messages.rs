@@ -8,7 +8,7 @@ use std::{
 use super::{
     ChannelKey, Delivery, Message, MessageNumber, Reason, Terms,
     hash::{self, Kind, StateHash},
-    paging::{Content, Draft, Run, Spot, Write},
+    paging::{Content, Draft, LONG_QUEUE_FACTOR, PAGE_BYTES, PAGES_OF_A_LONG_QUEUE, Run, Spot, Write},
 };
 use crate::session::Session;
 
@@ -231,6 +231,28 @@ impl Messages {
         self.take_at(place, paged)
     }
 
+    /// Takes out all ready messages, and tells `gone` their numbers in the order in which they stood.
+    pub(super) fn take_all_ready(&mut self, mut gone: impl FnMut(MessageNumber)) {
+        while let Some((place, paged)) = self.next() {
+            if !paged {
+                self.take_at(place, paged);
+                gone(place.2);
+                continue;
+            }
+            let mut run = self.runs.remove(&place).expect("it is next in line");
+            self.run_length -= run.len();
+            let other = self.next().map(|(place, _)| place);
+            while run.place().is_some_and(|place| other.is_none_or(|other| place < other))
+                && let Some((number, item)) = run.first()
+            {
+                self.taken(number, &item);
+                gone(number);
+                run.next += 1;
+            }
+            self.keep_run(run);
+        }
+    }
+
     fn take_at(&mut self, place: Place, paged: bool) -> Option<(MessageNumber, Item)> {
         let (number, item) = if paged {
             let mut run = self.runs.remove(&place)?;
@@ -262,6 +284,7 @@ impl Messages {
     /// Moves the last ready messages to pages of `page` bytes, as long as those in memory take more than `most` bytes
     /// and a page.
     pub(super) fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
+        let page = page * self.page_factor() as u64;
         while self.ready_here > most + page && !self.by_time {
             let (mut last, mut bytes) = (BTreeMap::new(), 0);
             while bytes < page
@@ -279,14 +302,18 @@ impl Messages {
         }
     }
 
+    fn page_factor(&self) -> usize {
+        if self.runs.len() < PAGES_OF_A_LONG_QUEUE { 1 } else { LONG_QUEUE_FACTOR }
+    }
+
     /// Puts ready messages into pages that were in memory.
     fn write_runs(&mut self, fresh: BTreeMap<Place, Item>, write: Write<'_>) {
-        let mut draft = Draft::default();
+        let (mut draft, bytes_max) = (Draft::default(), PAGE_BYTES * self.page_factor());
         for (place, item) in fresh {
-            if !draft.add(place.2, &item) {
+            if !draft.add(place.2, &item, bytes_max) {
                 let full = std::mem::take(&mut draft).finish(write);
                 full.into_iter().for_each(|run| self.keep_run(run));
-                assert!(draft.add(place.2, &item), "an empty page takes any message");
+                assert!(draft.add(place.2, &item, bytes_max), "an empty page takes any message");
             }
             self.bytes_here -= item.bytes();
             self.ready_here -= item.bytes();

@@ -297,6 +297,10 @@ pub enum Effect {
     Settled {
         message: MessageNumber,
     },
+    /// The same of all messages with these numbers.
+    SettledAll {
+        numbers: std::ops::RangeInclusive<u64>,
+    },
     /// For observers: the message is ready again.
     Requeued {
         message: MessageNumber,

@@ -16,6 +16,12 @@ use crate::storage::Page;
 /// A page takes no further message once it has this many bytes.
 pub const PAGE_BYTES: usize = 256 << 10;
 
+/// A queue that has so many pages goes on with larger ones: each snapshot names all of them, and each start reads their
+/// indexes.
+pub(super) const PAGES_OF_A_LONG_QUEUE: usize = 512;
+/// So many times as large.
+pub(super) const LONG_QUEUE_FACTOR: usize = 4;
+
 /// Writes a page with its index.
 pub type Write<'a> = &'a mut dyn FnMut(Bytes, Bytes) -> Page;
 
@@ -146,8 +152,8 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// Adds a message behind those before it, if the page has room for it and the index words for it.
-    pub(super) fn add(&mut self, number: MessageNumber, item: &Item) -> bool {
+    /// Adds a message behind those before it, if the page has fewer than `bytes_max` and the index words for it.
+    pub(super) fn add(&mut self, number: MessageNumber, item: &Item, bytes_max: usize) -> bool {
         let Content::Here(message) = &item.content else { return false };
         let Terms { expires_at, priority } = item.terms;
         let mut base = self.base.unwrap_or(Base { number: number.0, expires_at: 0, priority });
@@ -161,7 +167,7 @@ impl Draft {
         };
         let number = number.0.checked_sub(base.number).and_then(short);
         let (Some(number), Some(expires)) = (number, expires) else { return false };
-        if base.priority != priority || self.contents.len() >= PAGE_BYTES {
+        if base.priority != priority || self.contents.len() >= bytes_max {
             return false;
         }
         self.base = Some(base);
@@ -185,7 +191,9 @@ impl Draft {
     /// The messages that were added, if there are any.
     pub(super) fn finish(self, write: Write<'_>) -> Option<Run> {
         let base = self.base?;
-        Some(Run { page: write(self.contents.into(), self.index.into()), base, next: 0 })
+        // It stays in memory, and so would its spare capacity.
+        let index = self.index.into_boxed_slice();
+        Some(Run { page: write(self.contents.into(), index.into()), base, next: 0 })
     }
 
     /// The page of what was written.

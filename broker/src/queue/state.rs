@@ -2,7 +2,7 @@
 
 mod limits;
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use super::{
     Acks, ChannelKey, Command, ConsumerKey, DeadLetter, Effect, Message, MessageNumber, Operation, Outcome, Overflow,
@@ -17,6 +17,9 @@ use crate::{
     routing::Arguments,
     session::{Admission, Session, Sessions},
 };
+
+/// A purge tells of so many messages in a row one by one, at most.
+const SETTLED_ONE_BY_ONE: u64 = 64;
 
 /// A queue: its messages, its consumers, and how far it has got with each session.
 #[derive(Clone, Debug, Default)]
@@ -458,8 +461,18 @@ impl QueueState {
 
     fn purge(&mut self, effects: &mut Vec<Effect>) -> Outcome {
         let count = self.ready_count();
-        while let Some((message, _)) = self.messages.take_ready() {
-            effects.push(Effect::Settled { message });
+        // An effect for each of millions would take more memory than the queue did.
+        let mut stretches: Vec<RangeInclusive<u64>> = Vec::new();
+        self.messages.take_all_ready(|MessageNumber(number)| match stretches.last_mut() {
+            Some(last) if *last.end() + 1 == number => *last = *last.start()..=number,
+            _ => stretches.push(number..=number),
+        });
+        for numbers in stretches {
+            if numbers.end() - numbers.start() < SETTLED_ONE_BY_ONE {
+                effects.extend(numbers.map(|number| Effect::Settled { message: MessageNumber(number) }));
+            } else {
+                effects.push(Effect::SettledAll { numbers });
+            }
         }
         Outcome::Purged { count }
     }

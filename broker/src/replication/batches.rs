@@ -114,7 +114,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let snapshot = (!ready.snapshot().is_empty()).then(|| snapshot_from_raft(ready.snapshot()));
         if let Some(snapshot) = &snapshot {
             group.node.mut_store().install(snapshot.clone());
-            group.installed(snapshot.data.len());
+            group.installed(snapshot);
             group.installing += 1;
             self.pages.name(id, snapshot.index, &named_in(&snapshot.data).0);
             if !self.platform.sabotaged(Sabotage::SnapshotUnwritten) {

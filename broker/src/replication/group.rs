@@ -15,7 +15,7 @@ use crate::{
         tamper,
         wire::{MessageKind, WireMessage, entry_from_raft},
     },
-    storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot},
+    storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot, count_named},
 };
 
 /// Raft's flow control towards one follower: messages in flight, and their size in bytes. Heartbeats wait behind the
@@ -25,6 +25,9 @@ const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 
 /// What one round applies at most, in bytes, so that the loop stays responsive.
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
+
+/// To name a page in a snapshot takes about a twentieth of the time that so many bytes of messages do.
+const LOG_BYTES_PER_PAGE: u64 = 4 << 10;
 
 pub(crate) struct Group {
     pub(crate) id: GroupId,
@@ -62,6 +65,13 @@ struct Weight {
     entries: u64,
     bytes: u64,
     snapshot_bytes: u64,
+    snapshot_pages: u64,
+}
+
+impl Weight {
+    fn behind(snapshot: &[u8]) -> Self {
+        Self { snapshot_bytes: snapshot.len() as u64, snapshot_pages: count_named(snapshot), ..Self::default() }
+    }
 }
 
 impl Group {
@@ -75,7 +85,7 @@ impl Group {
         tamper::opened(platform, &open, recovered.as_mut());
         let snapshot = recovered.as_ref().and_then(|group| group.snapshot.as_ref());
         let applied = snapshot.map_or(0, |snapshot| snapshot.index.0);
-        let snapshot_bytes = snapshot.map_or(0, |snapshot| snapshot.data.len() as u64);
+        let weight = snapshot.map(|snapshot| Weight::behind(&snapshot.data)).unwrap_or_default();
         let commit = recovered.as_ref().map_or(0, |group| group.hard_state.commit.0);
         let raft_config = raft::Config {
             id: tamper::identity(platform, config.node, open.group, recovered.is_some()),
@@ -111,7 +121,7 @@ impl Group {
             vouched: BTreeMap::new(),
             commit_told: commit,
             recovered_last,
-            weight: Weight { snapshot_bytes, ..Weight::default() },
+            weight,
         })
     }
 
@@ -159,10 +169,12 @@ impl Group {
     }
 
     /// Whether the log has grown enough since the last snapshot. A large state must have been followed by half as
-    /// many bytes of log, so that snapshots never cost more than a constant factor of the log itself.
+    /// many bytes of log, so that snapshots never cost more than a constant factor of the log itself. The same holds
+    /// for the pages that it names.
     pub(crate) fn is_heavy(&self, compaction: &Compaction) -> bool {
-        let Weight { entries, bytes, snapshot_bytes } = self.weight;
-        (entries >= compaction.entries || bytes >= compaction.bytes) && bytes >= snapshot_bytes / 2
+        let Weight { entries, bytes, snapshot_bytes, snapshot_pages } = self.weight;
+        let bytes_max = compaction.bytes.max(snapshot_pages * LOG_BYTES_PER_PAGE);
+        (entries >= compaction.entries || bytes >= bytes_max) && bytes >= snapshot_bytes / 2
     }
 
     /// Whether anything was applied since the last snapshot.
@@ -191,7 +203,7 @@ impl Group {
         let term = self.node.raft.raft_log.term(index).expect("the applied entry is in the log");
         let members = self.node.store().members().clone();
         let snapshot = Snapshot { index: LogIndex(index), term: Term(term), members, data: state };
-        self.weight = Weight { snapshot_bytes: snapshot.data.len() as u64, ..Weight::default() };
+        self.weight = Weight::behind(&snapshot.data);
         self.node.mut_store().compact(snapshot.clone(), tail);
         snapshot
     }
@@ -208,8 +220,8 @@ impl Group {
     }
 
     /// The log is the leader's snapshot from now on.
-    pub(crate) fn installed(&mut self, snapshot_bytes: usize) {
-        self.weight = Weight { snapshot_bytes: snapshot_bytes as u64, ..Weight::default() };
+    pub(crate) fn installed(&mut self, snapshot: &Snapshot) {
+        self.weight = Weight::behind(&snapshot.data);
     }
 }
 

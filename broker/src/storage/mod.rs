@@ -25,8 +25,8 @@ use serde::{Deserialize, Serialize};
 use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
 pub use error::StorageError;
 pub use incarnation::{DiskId, Start, next_start};
-pub use pages::{PAGE_FILE_BYTES, Page, PagePlace, Pages};
-pub(crate) use pages::{begin_naming, named_in};
+pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
+pub(crate) use pages::{begin_naming, count_named, named_in};
 pub use wal::{Wal, WalConfig};
 
 /// Removes the whole log, for a planted bug: nothing that the node promised is left.

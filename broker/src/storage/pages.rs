@@ -25,13 +25,17 @@ use crate::{
     platform::{Disk, File, GroupId, LogIndex, OpenMode},
 };
 
-const PREFIX: &str = "pages-";
+/// How the names of the files of pages begin.
+pub const PAGE_FILE_PREFIX: &str = "pages-";
 
 /// A file takes no further page once it has this many bytes, unless somebody says otherwise.
 pub const PAGE_FILE_BYTES: u64 = 16 << 20;
 
 /// Free files that are kept.
 const SPARE_MAX: usize = 4;
+
+/// So many indexes are read one after the other at a start.
+const READ_IN_A_ROW: usize = 64;
 
 /// Memory for pages that were read, in bytes.
 const CACHE_BYTES_MAX: usize = 32 << 20;
@@ -178,13 +182,9 @@ impl<D: Disk> Pages<D> {
         let names = pages.disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
         let there: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
         pages.known.borrow_mut().file = there.iter().max().map_or(1, |last| last + 1);
-        let mut last = None;
         for (&group, recovered) in groups {
             let Some(snapshot) = &recovered.snapshot else { continue };
-            let mut named = Vec::new();
-            for place in named_in(&snapshot.data).0 {
-                named.push(pages.find(place, &mut last).await?);
-            }
+            let named = pages.find_all(&named_in(&snapshot.data).0).await?;
             if !named.is_empty() {
                 pages.known.borrow_mut().named.insert(group, [Named::by(snapshot.index, named)].into());
             }
@@ -215,6 +215,24 @@ impl<D: Disk> Pages<D> {
     /// Bytes on disk that can be written over.
     pub fn spare_bytes(&self) -> u64 {
         self.spare.borrow().len() as u64 * self.file_bytes()
+    }
+
+    /// Reads the indexes of pages that an earlier run of this node wrote. Each is a small read of its own, so that many
+    /// are read in four parts at once.
+    async fn find_all(&self, places: &[PagePlace]) -> Result<Vec<Page>, StorageError> {
+        let mut parts = places.chunks(places.len().div_ceil(4).max(READ_IN_A_ROW));
+        let mut part = || {
+            let places = parts.next().unwrap_or_default();
+            async move {
+                let (mut found, mut last) = (Vec::with_capacity(places.len()), None);
+                for &place in places {
+                    found.push(self.find(place, &mut last).await?);
+                }
+                Ok::<_, StorageError>(found)
+            }
+        };
+        let found: [Vec<Page>; 4] = tokio::try_join!(biased; part(), part(), part(), part())?.into();
+        Ok(found.into_iter().flatten().collect())
     }
 
     /// Reads the index of a page that an earlier run of this node wrote. `last` is the file of the page before it.
@@ -275,7 +293,8 @@ impl<D: Disk> Pages<D> {
 
     /// Whether all these pages are there, and durable.
     pub fn have_written(&self, places: &[PagePlace]) -> bool {
-        places.iter().all(|place| self.recall(place).is_some_and(|page| page.0.unwritten.borrow().is_none()))
+        // The youngest are the last to be written.
+        places.iter().rev().all(|place| self.recall(place).is_some_and(|page| page.0.unwritten.borrow().is_none()))
     }
 
     /// Whether there are pages to write.
@@ -412,10 +431,10 @@ impl<D: Disk> Pages<D> {
             let current = known.file;
             let files = known.files.iter().filter(|(number, file)| **number != current && Rc::strong_count(file) == 1);
             let unneeded: Vec<u64> = files.map(|(number, _)| *number).collect();
-            for number in &unneeded {
-                known.files.remove(number);
-                known.pages.retain(|(file, _), _| file != number);
-                known.cache.forget(*number);
+            for &number in &unneeded {
+                known.files.remove(&number);
+                known.pages.extract_if((number, 0)..=(number, u64::MAX), |_, _| true).for_each(drop);
+                known.cache.forget(number);
             }
             unneeded
         };
@@ -562,17 +581,25 @@ pub fn named_in(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
     }
 }
 
+/// How many pages a snapshot names.
+pub(crate) fn count_named(snapshot: &[u8]) -> u64 {
+    match format::version(snapshot) {
+        (format::PAGED, named) => postcard::take_from_bytes(named).map_or(0, |(count, _)| count),
+        _ => 0,
+    }
+}
+
 /// What a snapshot begins with that names these pages.
 pub(crate) fn begin_naming(places: &[PagePlace]) -> Vec<u8> {
     postcard::to_extend(places, format::begin(format::PAGED)).expect("a list of numbers always encodes")
 }
 
 fn name(number: u64) -> String {
-    format!("{PREFIX}{number:010}")
+    format!("{PAGE_FILE_PREFIX}{number:010}")
 }
 
 fn number_of(name: &str) -> Option<u64> {
-    name.strip_prefix(PREFIX)?.parse().ok()
+    name.strip_prefix(PAGE_FILE_PREFIX)?.parse().ok()
 }
 
 fn damaged(file: String, offset: u64) -> StorageError {

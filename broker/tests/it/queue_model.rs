@@ -10,7 +10,8 @@ use proptest::prelude::*;
 use warren::{
     platform::NodeId,
     queue::{
-        Acks, ChannelKey, Command, ConsumerKey, Effect, Message, MessageNumber, Operation, Outcome, QueueState, Settle,
+        Acks, ChannelKey, Command, ConsumerKey, Effect, Message, MessageNumber, Operation, Outcome, PAGE_BYTES,
+        QueueState, Settle,
     },
     session::Session,
     storage::Pages,
@@ -250,6 +251,39 @@ proptest! {
         snapshot[at] ^= flip.1;
         let _ = QueueState::restore(&snapshot);
     }
+}
+
+/// A queue of `count` messages of 64 KiB, nearly all in pages; and how large each page was.
+fn long_queue(count: u64, pages: &Pages<MemoryDisk>) -> (QueueState, Vec<usize>) {
+    let (mut state, mut sizes, message) = (QueueState::default(), Vec::new(), message(&[7; 64 << 10]));
+    for first in 1..=count {
+        let operations = vec![Operation::Publish { channel: 1, message: message.clone() }];
+        state.apply(&Command { session: session(1, 1), first, operations });
+        state.page_out_last(1 << 20, PAGE_BYTES as u64, &mut |contents, index| {
+            sizes.push(contents.len());
+            // Nothing is read back here.
+            pages.put(Bytes::new(), index)
+        });
+    }
+    (state, sizes)
+}
+
+#[test]
+fn a_long_queue_goes_on_with_larger_pages() {
+    let (_, sizes) = long_queue(2_400, &empty_pages());
+    let (first, later) = sizes.split_at(512);
+    assert!(first.iter().all(|bytes| *bytes < 2 * PAGE_BYTES));
+    assert!(later.len() > 10 && later.iter().all(|bytes| *bytes >= 4 * PAGE_BYTES), "{later:?}");
+}
+
+#[test]
+fn a_purge_tells_of_a_long_queue_at_once() {
+    let (mut state, _) = long_queue(200, &empty_pages());
+    let purge = Command { session: session(1, 1), first: 201, operations: vec![Operation::Purge { channel: 1 }] };
+    let effects = state.apply(&purge);
+    assert!(effects.len() == 2 && effects.contains(&Effect::SettledAll { numbers: 1..=200 }), "{effects:?}");
+    assert_eq!((state.ready_count(), state.bytes()), (0, 0));
+    assert_eq!(QueueState::restore(&state.snapshot()).expect("it was just taken").state_hash(), state.state_hash());
 }
 
 fn empty_pages() -> Pages<MemoryDisk> {

@@ -6,7 +6,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use warren::{platform::Disk as _, storage::Pages};
+use warren::{
+    platform::{Disk as _, GroupId, LogIndex, NodeId, Term},
+    queue::{Command, Message, Operation, QueueState},
+    session::Session,
+    storage::{HardState, Members, Pages, RecoveredGroup, Snapshot},
+};
 
 use super::{now, torn_disk::TornDisk};
 
@@ -52,4 +57,23 @@ fn files_that_nobody_needs_are_written_over_and_do_not_gather() {
         first.insert(round, names[0].clone());
     }
     assert_ne!(first[&1], first[&19], "the oldest files have new names");
+}
+
+#[test]
+fn a_queue_of_many_pages_is_the_same_after_a_restart() {
+    let disk = TornDisk::default();
+    let pages = now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
+    let (mut state, session) = (QueueState::default(), Session { node: NodeId(1), incarnation: 1 });
+    for first in 1..=301u64 {
+        let message = Message { body: first.to_le_bytes().to_vec().into(), ..Message::default() };
+        state.apply(&Command { session, first, operations: vec![Operation::Publish { channel: 1, message }] });
+        state.page_out(0, &mut |contents, index| pages.put(contents, index));
+    }
+    now(pages.flush(false)).unwrap();
+    let data = state.snapshot();
+    let snapshot = Snapshot { index: LogIndex(1), term: Term(1), members: Members::default(), data: data.clone() };
+    let group = RecoveredGroup { snapshot: Some(snapshot), hard_state: HardState::default(), entries: Vec::new() };
+    let again = now(Pages::recover(disk, &[(GroupId(2), group)].into())).unwrap();
+    let restored = QueueState::restore_with(&data, |place| again.recall(place)).unwrap();
+    assert_eq!((restored.ready_count(), restored.state_hash()), (301, state.state_hash()));
 }
