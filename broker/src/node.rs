@@ -292,8 +292,9 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         _ if platform.sabotaged(Sabotage::IncarnationFromClock) => platform.wall().as_secs() / 60,
         incarnation => incarnation,
     };
-    let unsynced = platform.sabotaged(Sabotage::CopyUnsynced);
-    let (wal, recovered) = match Wal::open_with(platform.disk().clone(), config.wal, unsynced).await {
+    let bugs = [Sabotage::CopyUnsynced, Sabotage::DamageCut, Sabotage::OldTailStays];
+    let planted = bugs.into_iter().find(|bug| platform.sabotaged(*bug));
+    let (wal, recovered) = match Wal::open_with(platform.disk().clone(), config.wal, planted).await {
         Err(StorageError::Corrupt { .. }) if platform.sabotaged(Sabotage::CorruptStartsEmpty) => {
             storage::discard(platform.disk()).await?;
             Wal::open(platform.disk().clone(), config.wal).await?

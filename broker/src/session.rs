@@ -79,6 +79,11 @@ impl Sessions {
         Admission::Apply { skip, superseded }
     }
 
+    /// Takes `applied` for the last operation of `session`, however far that had got: a planted bug.
+    pub(crate) fn rewind(&mut self, session: Session, applied: u64) {
+        self.current.insert(session.node, Progress { incarnation: session.incarnation, applied });
+    }
+
     /// The number of the last operation applied for `session`; `None` when it is not its node's current session.
     pub fn applied(&self, session: Session) -> Option<u64> {
         self.current

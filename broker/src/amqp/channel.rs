@@ -357,6 +357,7 @@ impl<P: Platform> Channel<P> {
                     self.awaited = None;
                     self.answer = Some(outcome);
                 } else if let Some(confirms) = &mut self.confirms {
+                    confirms.last_decides = self.parts.server.cluster.platform().sabotaged(Sabotage::LastQueueDecides);
                     match outcome {
                         Outcome::Ended | Outcome::Full => confirms.refused(group, sequence),
                         // Any other means that the operation was applied. Those of settles are nobody's concern.
@@ -407,8 +408,11 @@ impl<P: Platform> Channel<P> {
     fn tell_confirms(&mut self) {
         let Some(confirms) = self.confirms.as_mut().filter(|_| !self.committing) else { return };
         self.parts.server.tally.add(Counted::Confirmed, confirms.acked());
-        let (ready, latest) = (confirms.take_ready(), confirms.latest());
+        let (mut ready, latest) = (confirms.take_ready(), confirms.latest());
         let platform = self.parts.server.cluster.platform();
+        if platform.sabotaged(Sabotage::NackComesLast) {
+            ready.sort_by_key(|confirm| matches!(confirm, Confirm::Nack { .. }));
+        }
         for confirm in ready {
             let method = match confirm {
                 Confirm::Ack { tag, multiple } => basic::AMQPMethod::Ack(basic::Ack { delivery_tag: tag, multiple }),

@@ -18,6 +18,8 @@ pub(super) struct Confirms {
     operations: BTreeMap<(GroupId, u64), u64>,
     acked: BTreeSet<u64>,
     nacked: BTreeSet<u64>,
+    /// A planted bug: only the last answer to a publish counts.
+    pub(super) last_decides: bool,
 }
 
 #[derive(Debug)]
@@ -117,7 +119,7 @@ impl Confirms {
     fn answered(&mut self, tag: u64, lost: bool) {
         let open = self.open.get_mut(&tag).expect("an operation's publish is open until all its queues answered");
         open.queues -= 1;
-        open.lost |= lost;
+        open.lost = lost || (open.lost && !self.last_decides);
         if open.queues == 0 {
             let lost = open.lost;
             self.open.remove(&tag);

@@ -250,7 +250,9 @@ impl<P: Platform> Channel<P> {
 
     pub(super) fn on_delivery(&mut self, group: GroupId, id: u64, delivery: Delivery) {
         let parked = self.parked.iter().any(|(of, _, waiting)| (*of, waiting.number) == (group, delivery.number));
-        if parked || self.unacked.holds(group, delivery.number) {
+        let mistaken =
+            self.cluster().platform().sabotaged(Sabotage::RepeatByNumber) && self.unacked.holds_any(delivery.number);
+        if parked || mistaken || self.unacked.holds(group, delivery.number) {
             // The cluster repeats what this channel holds after its node was out of touch. The client has it.
             return;
         }

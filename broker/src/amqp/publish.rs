@@ -123,6 +123,9 @@ impl<P: Platform> Channel<P> {
                 self.stop_for(group);
             }
         }
+        if self.cluster().platform().sabotaged(Sabotage::FirstQueueConfirms) {
+            operations.truncate(1);
+        }
         if let Some(confirms) = &mut self.confirms {
             confirms.published(operations);
             if refused {

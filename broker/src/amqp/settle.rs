@@ -87,7 +87,9 @@ impl<P: Platform> Channel<P> {
                 self.given_up.insert(group, sequence);
             }
         }
-        self.restore_credits();
+        if !self.cluster().platform().sabotaged(Sabotage::CreditStaysWithheld) {
+            self.restore_credits();
+        }
         self.share_room();
     }
 
@@ -104,6 +106,9 @@ impl<P: Platform> Channel<P> {
             biased;
             () = all => Ok(()),
             () = cluster.platform().sleep(SETTLE_PATIENCE) => {
+                if cluster.platform().sabotaged(Sabotage::PatienceSettles) {
+                    return Ok(());
+                }
                 let text = "the last acks may be lost: a queue has no leader within reach";
                 Err(AmqpError::new(ReplyCode::InternalError, text))
             }

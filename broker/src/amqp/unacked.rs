@@ -137,6 +137,11 @@ impl Unacked {
         self.messages.contains(&(group, number))
     }
 
+    /// The same for whichever queue: a planted bug.
+    pub(super) fn holds_any(&self, number: MessageNumber) -> bool {
+        self.messages.iter().any(|(_, held)| *held == number)
+    }
+
     /// Takes out `tag`, or with `multiple` everything up to `tag` (all, if it is 0).
     ///
     /// # Errors

@@ -95,6 +95,7 @@ impl<P: Platform> Inner<P> {
         }
         self.keep_level();
         self.look_for_removal();
+        let gone = if self.platform.sabotaged(Sabotage::DeletedStaysOpen) { Vec::new() } else { gone };
         for group in gone.into_iter().chain(transient) {
             self.close_queue(group, group.is_transient());
         }
@@ -220,7 +221,8 @@ impl<P: Platform> Inner<P> {
             let stays = self.platform.sabotaged(Sabotage::ReturnedStaysKnown);
             let known = known(self.session, &queue.state, if stays { &forgotten } else { &missed });
             let mut effects = state.reconcile(self.session, before);
-            if queue.state.rules().refuse() || state.was_ruled() {
+            let doubts = !self.platform.sabotaged(Sabotage::SnapshotConfirmsRefused);
+            if doubts && (queue.state.rules().refuse() || state.was_ruled()) {
                 doubt_publishes(&mut effects, &missed);
             }
             effects.retain(|effect| delivered(effect).is_none_or(|delivery| !known.contains(&delivery)));
@@ -231,7 +233,7 @@ impl<P: Platform> Inner<P> {
             (missed, effects, revoked)
         };
         self.applied.notify_waiters();
-        for channel in revoked {
+        for channel in revoked.into_iter().filter(|_| !self.platform.sabotaged(Sabotage::SnapshotHidesLoss)) {
             self.channels.borrow().tell(channel, ChannelEvent::Revoked { group });
         }
         for effect in effects {

@@ -26,6 +26,9 @@ pub(super) struct Barriers {
 impl<P: Platform> Cluster<P> {
     /// The number of the next barrier that begins: behind it is all that is committed by now.
     pub(crate) fn next_barrier(&self) -> u64 {
+        if self.platform().sabotaged(Sabotage::BarrierUnderWay) {
+            return self.inner.barriers.passed.get() + 1;
+        }
         self.inner.barriers.begun.get() + 1
     }
 

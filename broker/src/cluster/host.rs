@@ -127,7 +127,9 @@ impl<P: Platform> Host for ClusterHost<P> {
         if group == GroupId::META && leader == Some(inner.session.node) {
             inner.name_cluster();
         }
-        inner.died.notify_waiters();
+        if !inner.platform.sabotaged(Sabotage::HeirUnwoken) {
+            inner.died.notify_waiters();
+        }
         // The leader before may have lost what it was given.
         inner.propose_again(group);
     }

@@ -44,7 +44,9 @@ impl<P: Platform> Inner<P> {
             }
             for (lost, _) in queue.state.sessions().iter() {
                 let told = |operation: &Operation| *operation == Operation::GiveUp { lost };
-                if silent(lost.node) && queue.state.holds_for(lost) && !queue.pending.contains(told) {
+                let overlooked = self.platform.sabotaged(Sabotage::OnlyConsumersLost)
+                    && !queue.state.consumers().any(|key| key.channel.session == lost);
+                if silent(lost.node) && queue.state.holds_for(lost) && !overlooked && !queue.pending.contains(told) {
                     if named.insert(lost.node) {
                         tracing::info!("{} is silent: what its clients hold goes back to the queues", lost.node);
                     }

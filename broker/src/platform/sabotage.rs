@@ -110,7 +110,7 @@ planted! {
     DropAck, "drop-ack", "one ack in twenty is not passed on to the queue", ["settle-applied"];
     NackDrops, "nack-drops", "a nack with requeue drops the message", ["settle-applied"];
     CloseForgetsHeld, "close-forgets-held", "what a closed channel held is not given back", ["no-confirmed-loss", "liveness", "single-owner"];
-    CloseWithoutLeader, "close-without-leader", "what a channel holds that is closed while its queue has no leader is not given back", ["no-confirmed-loss", "liveness", "single-owner"];
+    CloseWithoutLeader, "close-without-leader", "what a channel holds that is closed while its queue has no leader is not given back", ["no-confirmed-loss", "liveness", "single-owner", "temporary-queue"];
     StaleEmptyGet, "stale-empty-get", "a get is answered from the node's own replica if that is empty", ["queue-linearizable"];
     // Back-pressure and channels.
     BlockedDropped, "blocked-dropped", "what waits for a blocked channel is confirmed and dropped once the channel goes on", ["no-confirmed-loss", "queue-linearizable"];
@@ -143,7 +143,7 @@ planted! {
     PriorityForgotten, "priority-forgotten", "a message that is put back has the lowest priority from then on", ["priority"];
     SnapshotServesAll, "snapshot-serves-all", "a queue with a single active consumer serves all of them once its node has read a snapshot", ["single-active-consumer", "replica-agreement"];
     SnapshotForgetsRules, "snapshot-forgets-rules", "a queue forgets its limits, and where its dead letters go, once its node has read a snapshot", ["replica-agreement", "dead-letter", "delivery-count"];
-    PolicyReplaces, "policy-replaces", "a policy that changes takes the place of what a queue was declared with", ["priority", "single-active-consumer"];
+    PolicyReplaces, "policy-replaces", "a policy that changes takes the place of what a queue was declared with", ["priority", "single-active-consumer", "max-length"];
     DeleteTakesLetters, "delete-takes-letters", "a deleted queue takes with it what it had given up a moment before", ["dead-letter"];
     // What a refactoring of channels gets wrong.
     ConfirmNextChannel, "confirm-next-channel", "one confirm in a hundred is sent on the channel of the next number", ["confirm-protocol", "liveness"];
@@ -177,7 +177,7 @@ planted! {
     GrowBlindly, "grow-blindly", "a node gets a vote without a look at whether it answers", ["liveness", "quorum"];
     // Determinism.
     UnseededElection, "unseeded-election", "election timeouts come from the system's entropy, which no seed reaches", ["determinism"];
-    // Written from the broker's code alone, before anybody looked at how they would be caught.
+    // Three times ten, written from the broker's code alone. before anybody looked at how they would be caught.
     AckNamesOne, "ack-names-one", "an ack of several messages settles only the last of them", ["settle-applied", "liveness", "no-ack-resurrection"];
     RedeliveredBare, "redelivered-bare", "a message that was put back is handed out without its publisher's properties", ["no-phantom"];
     TagsBeginAnew, "tags-begin-anew", "a channel whose messages were taken back numbers its deliveries from 1 again", ["settle-applied", "liveness", "no-confirmed-loss", "prefetch"];
@@ -187,7 +187,7 @@ planted! {
     HeartbeatCommits, "heartbeat-commits", "a heartbeat commits whatever a follower has up to the leader's commit index, the same entries or not", ["committed-stays", "replica-agreement", "no-confirmed-loss", "quorum", "liveness", "panic"];
     CopyUnsynced, "copy-unsynced", "a restarted node puts a copy in the place of its log's last file, and does not sync it", ["durability", "liveness", "no-confirmed-loss"];
     UnbindsNeighbours, "unbinds-neighbours", "deleting a queue unbinds all queues that were bound with the same key", ["no-confirmed-loss"];
-    ShrinkHalfDone, "shrink-half-done", "a leader that is to lose its vote hands over, keeps the vote, and says that all is done", ["liveness"];
+    ShrinkHalfDone, "shrink-half-done", "a leader that is to lose its vote hands over, keeps the vote, and says that all is done", ["liveness", "quorum"];
     // Room.
     DiskSeenLate, "disk-seen-late", "a node looks once a second how full its disk is, however fast it fills", ["liveness"];
     LogKept, "log-kept", "the log stays on the disk as a whole, also when all that it brought is acked", ["liveness"];
@@ -214,11 +214,42 @@ planted! {
     TransientUnwatched, "transient-unwatched", "a queue that is not durable never expires", ["temporary-queue"];
     MailTwice, "mail-twice", "what a node sends again to a transient queue of another one is applied again", ["temporary-queue"];
     OwnerUntold, "owner-untold", "a client does not learn that its queue was given up while its node was cut off", ["temporary-queue"];
+    // Three times ten, written from the broker's code alone.
+    FirstQueueConfirms, "first-queue-confirms", "a publish to several queues is confirmed once the first of them has it", ["no-confirmed-loss"];
+    PatienceSettles, "patience-settles", "a channel that has waited in vain for its last acks is closed as if all were well", ["settle-applied"];
+    GapOfOne, "gap-of-one", "a queue takes a command although the one operation before it is missing", ["settle-applied", "confirm-protocol", "liveness"];
+    AnyoneSettles, "anyone-settles", "a channel may settle a message that another one holds by now", ["settle-applied"];
+    BarrierUnderWay, "barrier-under-way", "a publish is routed behind a barrier that began before it arrived", ["no-confirmed-loss"];
+    DeletedStaysOpen, "deleted-stays-open", "a node keeps a queue open if it learns from a snapshot that it was deleted", ["liveness"];
+    FenceUncommitted, "fence-uncommitted", "a leader vouches for a new disk before a majority has its fence", ["replica-agreement", "committed-stays", "no-confirmed-loss"];
+    LeadsUnwritten, "leads-unwritten", "a group's only voter sends entries of a term that its disk does not know yet", ["replica-agreement", "log-matching"];
+    TermsLeftBehind, "terms-left-behind", "terms and votes are not carried over to the log's next file, and go with the old one", ["monotonic", "durability"];
+    NameUnsynced, "name-unsynced", "the log goes on in a new file whose name is not synced", ["durability", "monotonic", "liveness"];
+    NackComesLast, "nack-comes-last", "a nack is sent behind the ack of several publishes that covers it", ["no-confirmed-loss", "confirm-protocol"];
+    CreditStaysWithheld, "credit-stays-withheld", "a consumer whose messages were taken back gets no credit back when its client settles them", ["liveness"];
+    AttachForgetsHeld, "attach-forgets-held", "a consumer that is attached again begins as if it held nothing", ["prefetch", "panic"];
+    RepeatRewinds, "repeat-rewinds", "a command that comes a second time sets its session's count back to its own end", ["no-fresh-duplicate", "attempts-bound", "delivery-count", "liveness"];
+    SnapshotHidesLoss, "snapshot-hides-loss", "a node that learns from a snapshot that its consumers were taken away keeps that from their channels", ["liveness"];
+    OnlyConsumersLost, "only-consumers-lost", "a silent node keeps what its clients hold in a queue where it has no consumer", ["liveness"];
+    ReadyOvertakes, "ready-overtakes", "what has nothing to write waits for the write under way only, not for its group's next one", ["committed-stays", "replica-agreement", "durability", "quorum", "liveness"];
+    NewcomerUnnamed, "newcomer-unnamed", "a new member is sent a snapshot from before it was one", ["liveness"];
+    CutUnsynced, "cut-unsynced", "a full file of the log is cut to its length, and the next one begun without a sync between", ["liveness"];
+    SnapshotLetGo, "snapshot-let-go", "a file of the log is given up although a group's newest snapshot is in it", ["liveness", "durability", "panic"];
+    RepeatByNumber, "repeat-by-number", "a delivery is taken for a repeated one if its channel holds that number of any queue", ["liveness"];
+    LastQueueDecides, "last-queue-decides", "a publish that one queue has refused is confirmed if the last one to answer takes it", ["no-confirmed-loss"];
+    EndedTakesMore, "ended-takes-more", "a queue whose log says that it was deleted still takes publishes", ["no-confirmed-loss"];
+    BuriesAll, "buries-all", "once some dead letters have arrived, their queue lets go of all that it has given up", ["dead-letter", "no-confirmed-loss"];
+    HeirUnwoken, "heir-unwoken", "a new leader does not look for the dead letters that the one before has left", ["liveness"];
+    SnapshotConfirmsRefused, "snapshot-confirms-refused", "what a full queue has refused is confirmed by a node that catches up from a snapshot", ["no-confirmed-loss"];
+    RestartEndsProbation, "restart-ends-probation", "a node with a new disk counts as whole once it is restarted", ["replica-agreement", "committed-stays", "no-confirmed-loss"];
+    SnapshotAtCommit, "snapshot-at-commit", "a snapshot bears the commit index, although its state is that of the applied one", ["replica-agreement", "no-fresh-duplicate", "no-confirmed-loss", "panic"];
+    DamageCut, "damage-cut", "recovery cuts the log's last file at damage, although later frames say that the place was synced", ["monotonic", "committed-stays", "no-confirmed-loss", "durability"];
+    OldTailStays, "old-tail-stays", "recovery keeps the entries of an old leader that lie behind those which replaced them", ["durability"];
 }
 
 impl Sabotage {
     /// Bugs of a queue's own bookkeeping. It knows of no platform, so whoever applies a command tells it.
-    const OF_QUEUES: [Self; 17] = [
+    const OF_QUEUES: [Self; 23] = [
         Self::TurnForgotten,
         Self::RequeueAtEnd,
         Self::CreditLeaks,
@@ -236,6 +267,12 @@ impl Sabotage {
         Self::OneMoreFits,
         Self::AutoDeleteStays,
         Self::ExpiresFromAttach,
+        Self::GapOfOne,
+        Self::AnyoneSettles,
+        Self::AttachForgetsHeld,
+        Self::RepeatRewinds,
+        Self::EndedTakesMore,
+        Self::BuriesAll,
     ];
 
     /// The one of them that is planted, if one is.

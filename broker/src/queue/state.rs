@@ -74,8 +74,14 @@ impl QueueState {
     /// dispatched after it. Effects are in the order in which they happened.
     pub fn apply(&mut self, command: &Command) -> Vec<Effect> {
         let mut effects = Vec::with_capacity(2 * command.operations.len());
-        let admission = self.sessions.admit(command.session, command.first, command.operations.len());
+        let lacks_one = |applied: u64| applied + 2 == command.first;
+        let gap = usize::from(self.has(Sabotage::GapOfOne) && self.applied(command.session).is_some_and(lacks_one));
+        let admission =
+            self.sessions.admit(command.session, command.first - gap as u64, command.operations.len() + gap);
         let Admission::Apply { skip, superseded } = admission else { return effects };
+        if self.has(Sabotage::RepeatRewinds) {
+            self.sessions.rewind(command.session, command.first + command.operations.len() as u64 - 1);
+        }
         if self.used_at == 0 {
             self.used();
         }
@@ -277,6 +283,8 @@ impl QueueState {
         effects: &mut Vec<Effect>,
     ) -> (u64, Outcome) {
         let key = |channel| ChannelKey { session, channel };
+        let publishes = matches!(operation, Operation::Publish { .. } | Operation::PublishOn { .. });
+        let slips_in = publishes && self.has(Sabotage::EndedTakesMore);
         match operation {
             &(Operation::Publish { channel, .. }
             | Operation::PublishOn { channel, .. }
@@ -287,7 +295,7 @@ impl QueueState {
             | Operation::Purge { channel }
             | Operation::Count { channel }
             | Operation::Delete { channel, .. })
-                if self.ended =>
+                if self.ended && !slips_in =>
             {
                 (channel, Outcome::Ended)
             }
@@ -335,7 +343,8 @@ impl QueueState {
                 (0, Outcome::Done)
             }
             Operation::Bury { messages } => {
-                for &message in messages {
+                let all: Option<Vec<_>> = self.has(Sabotage::BuriesAll).then(|| self.dead_numbers().collect());
+                for &message in all.as_ref().unwrap_or(messages) {
                     if self.messages.bury(message) {
                         effects.push(Effect::Settled { message });
                     }
@@ -416,6 +425,7 @@ impl QueueState {
         self.used();
         // An identifier that is used again takes over what its cancelled bearer still holds.
         let held = self.messages.held_through(consumer.channel, Taker::Consumer(consumer.consumer));
+        let held = if self.has(Sabotage::AttachForgetsHeld) { 0 } else { held };
         if let Some(prefetch) = self.consumers.attach(consumer, wishes, held) {
             effects.push(Effect::Attached { consumer, prefetch });
         }
@@ -433,6 +443,7 @@ impl QueueState {
     }
 
     fn settle(&mut self, channel: ChannelKey, message: MessageNumber, settle: Settle, effects: &mut Vec<Effect>) {
+        let channel = if self.has(Sabotage::AnyoneSettles) { self.holder(message).unwrap_or(channel) } else { channel };
         let Some(held) = self.messages.take_held(message, channel) else { return };
         match settle {
             Settle::Ack => effects.push(Effect::Settled { message }),

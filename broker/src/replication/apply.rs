@@ -88,7 +88,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let tail = if self.platform.chance(Chaos::TailForgotten) { 0 } else { self.config.compaction.tail };
         // A state may be as large as all that the queue holds: two of them are enough.
         group.drop_snapshot();
-        let snapshot = group.compact(self.host.snapshot(id), tail);
+        let snapshot = group.compact(self.host.snapshot(id), tail, self.platform.sabotaged(Sabotage::SnapshotAtCommit));
         let (index, term) = (snapshot.index, snapshot.term);
         self.platform.observe(Observation::Compacted { group: id, index, term });
         self.write_snapshot(id, snapshot);

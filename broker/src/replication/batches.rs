@@ -89,7 +89,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let number = ready.number();
         let mut immediate = ready.take_messages();
         let mut messages = ready.take_persisted_messages();
-        if group.leads_unwritten() {
+        if group.leads_unwritten() && !self.platform.sabotaged(Sabotage::LeadsUnwritten) {
             messages.splice(0..0, immediate.drain(..));
         }
         if self.platform.sabotaged(Sabotage::PromiseBeforeWrite) {
@@ -139,6 +139,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             // Nothing of its own to write, but it must not overtake what was ready before it.
             group.unsynced += 1;
             let gathered = self.gathering.waiting.iter().any(|earlier| earlier.group == id);
+            let gathered = gathered && !self.platform.sabotaged(Sabotage::ReadyOvertakes);
             let busy = self.in_flight.back_mut().filter(|_| !gathered);
             busy.map_or(&mut self.gathering.waiting, |busy| &mut busy.waiting).push(waiting);
         } else {

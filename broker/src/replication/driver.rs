@@ -95,6 +95,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if platform.sabotaged(Sabotage::LogKept) {
             wal.keep_all();
         }
+        let bugs = [Sabotage::TermsLeftBehind, Sabotage::NameUnsynced, Sabotage::CutUnsynced, Sabotage::SnapshotLetGo];
+        wal.plant(bugs.into_iter().find(|bug| platform.sabotaged(*bug)));
         // A disk of format 1 does not say that it belongs somewhere; that it counts in the metadata does.
         let counts = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
         let home = wal.home().or_else(|| counts.then_some(Home { cluster: None, original: false }));

@@ -197,9 +197,9 @@ impl Group {
         self.node.mut_store().drop_snapshot();
     }
 
-    /// Cuts the log off behind the applied index, of which `state` is the state.
-    pub(crate) fn compact(&mut self, state: Bytes, tail: u64) -> Snapshot {
-        let index = self.node.raft.raft_log.applied;
+    /// Cuts the log off behind the applied index, of which `state` is the state. `ahead` is a planted bug.
+    pub(crate) fn compact(&mut self, state: Bytes, tail: u64, ahead: bool) -> Snapshot {
+        let index = if ahead { self.node.raft.raft_log.committed } else { self.node.raft.raft_log.applied };
         let term = self.node.raft.raft_log.term(index).expect("the applied entry is in the log");
         let members = self.node.store().members().clone();
         let snapshot = Snapshot { index: LogIndex(index), term: Term(term), members, data: state };

@@ -89,7 +89,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let joins = !voters.contains(&change.node()) && !learners.contains(&change.node());
         group.apply_change(change);
         tracing::info!(group = %id, ?change, "changed the members");
-        if joins {
+        if joins && !self.platform.sabotaged(Sabotage::NewcomerUnnamed) {
             // Whoever is new takes no snapshot that does not have it among the members.
             self.outdated.insert(id);
         }

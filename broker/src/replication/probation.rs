@@ -82,7 +82,7 @@ impl Group {
     }
 
     /// Vouches for the new disk of a follower, as the leader; `None` if this node does not lead, or cannot yet.
-    fn vouch(&mut self, node: NodeId, disk: DiskId) -> Option<Word> {
+    fn vouch<P: Platform>(&mut self, platform: &P, node: NodeId, disk: DiskId) -> Option<Word> {
         let raft = &mut self.node.raft;
         let term = raft.term;
         if raft.state != StateRole::Leader {
@@ -110,7 +110,7 @@ impl Group {
             self.vouched.insert(node, Vouched { disk, term, index });
             index
         };
-        if self.node.raft.raft_log.committed < index {
+        if self.node.raft.raft_log.committed < index && !platform.sabotaged(Sabotage::FenceUncommitted) {
             return None;
         }
         // A snapshot that went out before was not taken.
@@ -181,7 +181,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn begins_on_probation(&self, id: GroupId, whole: Option<bool>) -> bool {
         let is_new = |probation: &Probation| probation.youngest_old.is_some_and(|old| old < id);
         let whole = match (whole, self.groups.get(&GroupId::META)) {
-            (Some(whole), _) => whole,
+            (Some(whole), _) => whole || self.platform.sabotaged(Sabotage::RestartEndsProbation),
             (None, Some(meta)) => meta.probation.as_ref().is_none_or(is_new),
             (None, None) => id == GroupId::META && self.founding.borrow().counts(),
         };
@@ -203,7 +203,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let Some(group) = self.groups.get_mut(&id) else { return };
         match word {
             Word::Asks { disk } => {
-                if let Some(word) = group.vouch(from, disk) {
+                if let Some(word) = group.vouch(&self.platform, from, disk) {
                     self.links.send(from, &Frame::Probation { group: id, word });
                 }
             }

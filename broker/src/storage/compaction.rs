@@ -140,6 +140,11 @@ pub(super) fn oldest_needed(groups: &BTreeMap<GroupId, Extent>) -> Option<u64> {
     groups.values().filter_map(Extent::oldest).min()
 }
 
+/// The same as if only entries were needed: a planted bug.
+pub(super) fn oldest_with_entries(groups: &BTreeMap<GroupId, Extent>) -> Option<u64> {
+    groups.values().filter_map(|extent| extent.runs.front().map(|run| run.segment)).min()
+}
+
 /// The groups that keep the oldest segment, if the log takes much more space than what lives in it.
 pub(super) fn pinning(
     groups: &BTreeMap<GroupId, Extent>,

@@ -29,7 +29,7 @@ use super::{
 };
 use crate::{
     format,
-    platform::{Disk, GroupId, LogIndex, NodeId},
+    platform::{Disk, GroupId, LogIndex, NodeId, Sabotage},
 };
 
 /// The log as it was found. All of it is durable.
@@ -45,10 +45,11 @@ pub(super) struct Recovered {
     pub(super) home: Option<Home>,
 }
 
-/// `unsynced` is a planted bug: see [`settle_tail`].
-pub(super) async fn recover<D: Disk>(disk: &D, unsynced: bool) -> Result<Recovered, StorageError> {
+/// `planted` is a bug of recovery, or none.
+pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Result<Recovered, StorageError> {
+    let unsynced = planted == Some(Sabotage::CopyUnsynced);
     let numbers = segment::list(disk).await?;
-    let mut replay = Replay::default();
+    let mut replay = Replay { keeps_tails: planted == Some(Sabotage::OldTailStays), ..Replay::default() };
     let mut segments = Vec::with_capacity(numbers.len());
     let mut previous = None;
     for &number in &numbers {
@@ -57,7 +58,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, unsynced: bool) -> Result<Recover
         let last = Some(&number) == numbers.last();
         let empty = (scanned.end == 0 && !last).then_some("the file is empty");
         if let Some(detail) = scanned.damage.or(empty) {
-            if !last || vouched_for(&bytes, scanned.end, number) {
+            if !last || (planted != Some(Sabotage::DamageCut) && vouched_for(&bytes, scanned.end, number)) {
                 let (file, offset) = (segment::name(number), scanned.end as u64);
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });
             }
@@ -149,6 +150,8 @@ struct Replay {
     groups: BTreeMap<GroupId, Replayed>,
     known: BTreeMap<NodeId, DiskId>,
     home: Option<Home>,
+    /// A planted bug: entries replace those of the same indexes only.
+    keeps_tails: bool,
 }
 
 #[derive(Default)]
@@ -162,7 +165,9 @@ struct Replayed {
 impl Replay {
     fn apply(&mut self, record: Stored, segment: u64) {
         match record {
-            Stored::Append(group, entries) => self.groups.entry(group).or_default().append(entries, segment),
+            Stored::Append(group, entries) => {
+                self.groups.entry(group).or_default().append(entries, segment, self.keeps_tails);
+            }
             Stored::HardState(group, hard_state) => {
                 let replayed = self.groups.entry(group).or_default();
                 replayed.hard_state = hard_state;
@@ -200,7 +205,10 @@ impl Replay {
 }
 
 impl Replayed {
-    fn append(&mut self, entries: Vec<LogEntry>, segment: u64) {
+    fn append(&mut self, mut entries: Vec<LogEntry>, segment: u64, keeps_tail: bool) {
+        if keeps_tail && let Some(last) = entries.last().map(|entry| entry.index) {
+            entries.extend(self.entries.split_off(self.entries.partition_point(|entry| entry.index <= last)));
+        }
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
         if self.extent.next().is_some_and(|next| first > next) {
             // What lies between was in segments that are gone: a snapshot further on covers it, and all before it.

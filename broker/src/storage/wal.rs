@@ -20,12 +20,12 @@ use std::{
 use super::{
     DiskId, Home, Record, RecoveredGroup, StorageError,
     compaction::{self, Extent, SnapshotRule},
-    create::create,
+    create::{create, create_with},
     frame::{FrameWriter, Place, StoredRef},
     recovery,
     segment::{self, Segment},
 };
-use crate::platform::{Disk, File, GroupId, LogIndex, NodeId};
+use crate::platform::{Disk, File, GroupId, LogIndex, NodeId, Sabotage};
 
 /// How the log uses the disk.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +63,8 @@ pub struct Wal<D: Disk> {
     packed: bool,
     /// A planted bug.
     keeps_all: bool,
+    /// A planted bug of how a segment begins.
+    planted: Option<Sabotage>,
 }
 
 /// What a sync under way and the log tell each other.
@@ -82,16 +84,16 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// [`StorageError::Corrupt`] when something that was synced is damaged or missing; [`StorageError::Io`].
     pub async fn open(disk: D, config: WalConfig) -> Result<(Self, BTreeMap<GroupId, RecoveredGroup>), StorageError> {
-        Self::open_with(disk, config, false).await
+        Self::open_with(disk, config, None).await
     }
 
-    /// The same. `unsynced` is a planted bug: what recovery copies is not synced.
+    /// The same, with a bug of recovery `planted`, or none.
     pub(crate) async fn open_with(
         disk: D,
         config: WalConfig,
-        unsynced: bool,
+        planted: Option<Sabotage>,
     ) -> Result<(Self, BTreeMap<GroupId, RecoveredGroup>), StorageError> {
-        let recovered = recovery::recover(&disk, unsynced).await?;
+        let recovered = recovery::recover(&disk, planted).await?;
         let number = recovered.segments.last().map_or(recovered.number_first, |last| last.number + 1);
         let file = create(&disk, &segment::name(number), None).await?;
         let mut wal = Self {
@@ -109,6 +111,7 @@ impl<D: Disk> Wal<D> {
             frame: FrameWriter::default(),
             packed: false,
             keeps_all: false,
+            planted: None,
         };
         wal.begin_segment(number).await?;
         Ok((wal, recovered.groups))
@@ -196,6 +199,11 @@ impl<D: Disk> Wal<D> {
     /// Plants a bug: segments that nobody needs stay.
     pub(crate) fn keep_all(&mut self) {
         self.keeps_all = true;
+    }
+
+    /// Plants a bug of how a segment begins, or none.
+    pub(crate) fn plant(&mut self, bug: Option<Sabotage>) {
+        self.planted = bug;
     }
 
     /// Whether all that was written is durable.
@@ -323,11 +331,14 @@ impl<D: Disk> Wal<D> {
             self.file.set_len(bytes).await.map_err(StorageError::io("cut", &name))?;
         }
         // The name of a later segment says that this one is durable as a whole, so it has to be first.
-        self.file.sync().await.map_err(StorageError::io("sync", &name))?;
+        if self.planted != Some(Sabotage::CutUnsynced) {
+            self.file.sync().await.map_err(StorageError::io("sync", &name))?;
+        }
         let spare = self.spare.pop_front();
         self.reach = spare.map_or(0, |oldest| oldest.bytes);
         let spare = spare.map(|oldest| segment::name(oldest.number));
-        self.file = Rc::new(create(&self.disk, &segment::name(number + 1), spare).await?);
+        let unsynced = self.planted == Some(Sabotage::NameUnsynced);
+        self.file = Rc::new(create_with(&self.disk, &segment::name(number + 1), spare, unsynced).await?);
         self.begin_segment(number + 1).await
     }
 
@@ -341,7 +352,9 @@ impl<D: Disk> Wal<D> {
         for (&group, extent) in &mut self.groups {
             if let Some((hard_state, segment)) = &mut extent.hard_state {
                 *segment = number;
-                self.frame.push(&StoredRef::HardState(group, *hard_state));
+                if self.planted != Some(Sabotage::TermsLeftBehind) {
+                    self.frame.push(&StoredRef::HardState(group, *hard_state));
+                }
             }
         }
         for (&node, &disk) in &self.known {
@@ -371,7 +384,11 @@ impl<D: Disk> Wal<D> {
             return Ok(());
         }
         let current = self.current().number;
-        let needed = compaction::oldest_needed(&self.groups).unwrap_or(current).min(current);
+        let needed = match self.planted {
+            Some(Sabotage::SnapshotLetGo) => compaction::oldest_with_entries(&self.groups),
+            _ => compaction::oldest_needed(&self.groups),
+        };
+        let needed = needed.unwrap_or(current).min(current);
         while let Some(oldest) = self.segments.front().filter(|oldest| oldest.number < needed) {
             self.spare.push_back(*oldest);
             self.segments.pop_front();

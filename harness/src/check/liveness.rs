@@ -23,6 +23,8 @@
 //! - no client keeps a message for longer than the broker grants (see [`kept`]);
 //! - no connection is lost, and no answer awaited in vain, without a fault to explain it (see [`parted`]);
 //! - every node that runs takes clients and answers them (see [`admission`]);
+//! - dead letters move on (see [`unburied`]);
+//! - the room of what is acked has come back (see [`unreclaimed`]);
 //! - the final drain emptied every queue, through every node that can run (see `drained`): what was ready
 //!   could be delivered. If it did not, and nothing above is broken, the question stays open.
 
@@ -38,6 +40,8 @@ pub(crate) mod parted;
 mod stalled;
 mod standstill;
 mod starvation;
+mod unburied;
+mod unreclaimed;
 mod unsent;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +55,7 @@ use crate::{
         CheckConfig,
         evidence::{
             ledger::{Ledger, Position},
+            pairing,
             verdict::{Judgement, Witness, seconds},
         },
         liveness::{
@@ -66,6 +71,8 @@ use crate::{
             stalled::stalled_leader,
             standstill::standstill,
             starvation::{Holder, Key, Mirrored, mirror},
+            unburied::unburied,
+            unreclaimed::unreclaimed,
             unsent::unsent,
         },
         queues::{
@@ -119,7 +126,13 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
         .or_else(|| watch.blocked())
         .or_else(|| held_back_for_nothing(ledger, there))
         .or_else(|| watch.of_clients(bound));
+    let (disks, overfull) = unreclaimed(ledger, bound);
+    watch.checked += disks;
     let since_heal = seconds(end.saturating_sub(ledger.time(healed).0));
+    // Disks are given back all the time, so a run that ends before the bound shows it too.
+    if let (None, Some(witness)) = (&broken, overfull) {
+        return Judgement::violated(watch.checked, UNIT, witness);
+    }
     match (broken, emptied(ledger)) {
         (Some(witness), _) if early => {
             let reason = format!(
@@ -228,8 +241,9 @@ impl Watch<'_, '_> {
         let (settled, lost) = unheeded(ledger, bound);
         let (channels, parted) = parted(ledger);
         let (taken, kept) = kept_for_ever(ledger);
-        self.checked += knocked + given + settled + channels + taken;
-        stuck.or(lost).or(parted).or(kept).or(shut)
+        let (letters, unburied) = unburied(ledger, bound);
+        self.checked += knocked + given + settled + channels + taken + letters;
+        stuck.or(lost).or(parted).or(kept).or(shut).or(unburied)
     }
 
     fn outcomes(&mut self) -> Option<Witness> {
@@ -449,12 +463,31 @@ impl Watch<'_, '_> {
             }
             self.checked += 1;
             if since < last {
-                let sentence =
-                    format!("{what} channel {channel} of {node}, whose last client left at {}", ledger.clock(last));
-                return Some(Witness { sentence, events: vec![since, last, self.healed] });
+                return Some(match self.owner_left(node, channel, since) {
+                    Some((client, lost)) => Witness {
+                        sentence: format!(
+                            "{what} channel {channel} of {node} at the end, although {client} left it at {}",
+                            ledger.clock(lost)
+                        ),
+                        events: vec![lost],
+                    },
+                    None => Witness {
+                        sentence: format!(
+                            "{what} channel {channel} of {node}, whose last client left at {}",
+                            ledger.clock(last)
+                        ),
+                        events: vec![since, last, self.healed],
+                    },
+                });
             }
         }
         None
+    }
+
+    /// The client that had channel `number` of `node` at `at`, and when it lost it.
+    fn owner_left(&self, node: NodeId, number: u64, at: Position) -> Option<(String, Position)> {
+        let (channel, _) = pairing::at(&pairing::pair(self.ledger), node, number, at)?;
+        Some((self.ledger.client(channel), self.ledger.channels.get(&channel)?.lost?))
     }
 }
 

@@ -285,6 +285,8 @@ fn up_to(history: &History, at: Position) -> History {
         publishing: history.publishing.clone(),
         skewed_clocks: history.skewed_clocks,
         consumer_timeout_ms: history.consumer_timeout_ms,
+        body_max: history.body_max,
+        stored_at_end: Vec::new(),
         faults: history.faults.clone(),
         events: history.events[..at].to_vec(),
         samples: Samples::default(),

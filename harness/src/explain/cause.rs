@@ -6,7 +6,7 @@ use warren::platform::{GroupId, NodeId, Observation};
 use crate::{
     check::evidence::{ledger::Position, pairing},
     explain::Narrator,
-    history::{ChannelId, EventKind},
+    history::EventKind,
 };
 
 /// A broker notices that a client is gone within this time, in nanoseconds: two heartbeats, and what comes behind them.
@@ -66,7 +66,8 @@ impl Narrator<'_> {
         if entry.any(|fact| revoked(fact.what)) {
             return format!("it had given {owner} up, which was silent for too long or was removed");
         }
-        let Some((id, opened)) = self.client_channel(owner, channel, at) else {
+        let pairs = self.pairs.get_or_init(|| pairing::pair(ledger));
+        let Some((id, opened)) = pairing::at(pairs, owner, channel, at) else {
             return format!("nothing shows whose channel {channel} of {owner} was");
         };
         let crash = ledger.crashes.iter().rfind(|crash| crash.node == owner && crash.at > opened && crash.at < at);
@@ -82,12 +83,5 @@ impl Narrator<'_> {
             }
             _ => format!("the channel was {client}'s, which still had it; the record has no reason"),
         }
-    }
-
-    /// The client's channel that was channel `number` of `node` at `at`, and when it was opened.
-    fn client_channel(&self, node: NodeId, number: u64, at: Position) -> Option<(ChannelId, Position)> {
-        let pairs = self.pairs.get_or_init(|| pairing::pair(&self.ledger));
-        let same = pairs.iter().filter(|(_, pair)| (pair.node, pair.number) == (node, number) && pair.opened < at);
-        same.map(|(id, pair)| (*id, pair.opened)).max_by_key(|(_, opened)| *opened)
     }
 }

@@ -7,7 +7,11 @@ use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
 use crate::{
     check::{
         Invariant,
-        evidence::{letters::why, parties::concerns, verdict::seconds},
+        evidence::{
+            letters::why,
+            parties::{METADATA, concerns},
+            verdict::seconds,
+        },
     },
     explain::{Life, MessageName, Narrator, life::Carrier},
     history::{ClientId, Nanos, PublishOutcome, QueueId, Victim},
@@ -65,8 +69,9 @@ impl Story {
                 None => (faults.first().and_then(|fault| fault.began_ns), "confirmed before the fault"),
             };
             let publishers: Vec<ClientId> = publishers.into_iter().map(|(client, _)| client).collect();
-            // What is told of consumers and nodes that answer nobody is about no message.
-            let about_none = publishers.is_empty() && result.name == Invariant::Liveness.name();
+            // What is told of the metadata, or of consumers and nodes that answer nobody, is about no message.
+            let of_metadata = narrator.ledger.groups_in(&text_of(result)).into_iter().eq([METADATA]);
+            let about_none = publishers.is_empty() && (of_metadata || result.name == Invariant::Liveness.name());
             let queues = queues_of(narrator, result);
             let last = before.filter(|_| !about_none);
             if let Some(last) = last.and_then(|before| last_confirmed(narrator, before, &publishers, &queues)) {

@@ -448,12 +448,27 @@ pub struct History {
     /// How long a client may keep a message, in milliseconds; `None`: half an hour.
     #[serde(default)]
     pub consumer_timeout_ms: Option<u64>,
+    /// Bytes of the largest body that may be published; `None` where nodes of another version take part.
+    #[serde(default)]
+    pub body_max: Option<u64>,
+    /// What is on each node's disk at the end, in the order of the nodes. Only simulated runs tell.
+    #[serde(default)]
+    pub stored_at_end: Vec<Stored>,
     /// What each fault of the timeline was, in words.
     pub faults: Vec<String>,
     pub events: Vec<Event>,
     /// For pictures only: no checker looks at them, and no file of the history holds them.
     #[serde(skip)]
     pub samples: Samples,
+}
+
+/// Bytes on a node's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stored {
+    /// The log, with its snapshots.
+    pub log: u64,
+    /// Messages that queues keep on disk.
+    pub pages: u64,
 }
 
 /// What all messages of a client have in common.

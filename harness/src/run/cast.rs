@@ -85,6 +85,7 @@ pub fn names(scenario: &Scenario) -> (History, Vec<ClientRole>) {
         consumer_timeout_ms: Some(scenario.cluster.consumer_timeout)
             .filter(|timeout| *timeout != CONSUMER_TIMEOUT)
             .map(millis),
+        body_max: scenario.publishers.iter().map(|group| group.body.max).max().filter(|_| scenario.from.is_none()),
         ..History::default()
     };
     (history, roles)

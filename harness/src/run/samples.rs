@@ -5,10 +5,10 @@
 use std::collections::BTreeMap;
 
 use ferret_reports::{DiskSample, LinkSample};
-use warren::platform::NodeId;
+use warren::{platform::NodeId, storage::PAGE_FILE_PREFIX};
 
 use crate::{
-    history::{Nanos, Samples},
+    history::{Nanos, Samples, Stored},
     sim::{DiskCounters, LinkCounters, MachineId, World},
 };
 
@@ -101,6 +101,15 @@ impl Sampler {
                 *before = counts;
             }
         }
+    }
+
+    /// What is on each node's disk now.
+    pub fn stored(&self, world: &World) -> Vec<Stored> {
+        let stored = |&node: &MachineId| {
+            let pages = world.disk(node).stored_bytes_in(PAGE_FILE_PREFIX);
+            Stored { log: world.disk(node).stored_bytes() - pages, pages }
+        };
+        self.nodes.iter().map(stored).collect()
     }
 
     pub fn finish(self) -> Samples {

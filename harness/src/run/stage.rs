@@ -271,6 +271,7 @@ impl Stage {
         let (trace_hash, trace_events) = self.world.trace_hash();
         let mut faults = self.nemesis.records();
         let mut history = self.recorder.finish();
+        history.stored_at_end = self.sampler.stored(&self.world);
         history.samples = self.sampler.finish();
         let zero = self.floor.load_began.get().unwrap_or_default();
         history.count_from(zero);

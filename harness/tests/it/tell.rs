@@ -350,6 +350,36 @@ fn the_last_message_of_the_publisher_in_the_witness_is_told_of_and_no_others() {
 }
 
 #[test]
+fn what_breaks_in_the_metadata_is_told_without_messages_and_without_steps_in_queues() {
+    let mut tape = Tape::new();
+    tape.0.faults = vec!["let n2 vote in orders".into(), "let n3 join the cluster".into()];
+    let elected = || Observation::BecameLeader { group: GroupId::META, term: Term(1) };
+    tape.begin().node(400, 1, Observation::GroupOpened { group: GroupId::META, queue: "meta".into() });
+    tape.node(500, 1, elected());
+    tape.publish(1_000, 1).appended(1_002, 1, 1, 1).given(1_010, 1).confirmed(1_012, 1);
+    let delivery = Delivery { message: Some(message(1)), redelivered: false, delivery_count: None, tag: 1 };
+    tape.at(1_016, EventKind::Deliver { channel: ChannelId(1), queue: QueueId(0), delivery });
+    for (fault, ms) in [(0, 2_000), (1, 3_000)] {
+        tape.at(ms, EventKind::FaultBegan { fault }).at(ms + 50, EventKind::FaultEnded { fault });
+    }
+    tape.node(4_000, 2, elected());
+    let (_, told) = Told::of(vec![tape.end()]).call("explain", &["run-1"], &[]);
+    assert!(told.contains("one-leader-per-term") && told.contains("began: let n3 join the cluster"), "{told}");
+    assert!(!told.contains("pub-1/1") && !told.contains("began: let n2 vote"), "{told}");
+}
+
+#[test]
+fn every_crossed_threshold_is_told() {
+    let runs = Told::of(vec![delivery()]);
+    let file = runs.folder.path().join("run-1/told/seed-1/run.json");
+    let mut record: RunRecord = serde_json::from_slice(&fs::read(&file).expect("a record")).expect("it is a record");
+    record.reasons = vec!["confirm.p99 is 2s, not < 1s".into(), "disk.max is 9 MiB, not < 8MiB".into()];
+    fs::write(&file, serde_json::to_vec(&record).expect("it is JSON")).expect("it is written");
+    let (_, told) = runs.call("explain", &["run-1"], &[]);
+    assert!(told.contains("confirm.p99 is 2s") && told.contains("Also, disk.max is 9 MiB"), "{told}");
+}
+
+#[test]
 fn two_runs_are_told_apart_by_their_first_different_event_and_their_figures() {
     let runs = Told::of(vec![delivery(), loss()]);
     let (code, told) = runs.call("diff", &["run-1", "run-2"], &[]);

@@ -47,7 +47,18 @@ pub(crate) fn pair(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
     pairs
 }
 
-/// The same, with those that have used a tag twice.
+/// The client's channel that was channel `number` of `node` at `at`, and when it was opened.
+pub(crate) fn at(
+    pairs: &BTreeMap<ChannelId, Paired>,
+    node: NodeId,
+    number: u64,
+    at: Position,
+) -> Option<(ChannelId, Position)> {
+    let same = pairs.iter().filter(|(_, pair)| (pair.node, pair.number) == (node, number) && pair.opened < at);
+    same.map(|(id, pair)| (*id, pair.opened)).max_by_key(|(_, opened)| *opened)
+}
+
+/// The same as [`pair`], with those that have used a tag twice.
 pub(crate) fn pair_all(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
     let mut told: Vec<Paired> = Vec::new();
     // By the node's number for it, in the node's present life; and the latest of each client.

@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 use warren::platform::{NodeId, Observation};
 
 use crate::{
-    check::evidence::ledger::{Ledger, Position},
+    check::evidence::ledger::{FaultWindow, Ledger, Position},
     history::{ChannelId, ClientId, EventKind, Victim, temporary::Step},
 };
+
+/// What sentences call the group that knows queues and members.
+pub(crate) const METADATA: &str = "meta";
 
 /// Whether who may have been harmed is one of `parties`. Where either is not known, it may be.
 pub(crate) fn concerns(victims: &[Victim], parties: &BTreeSet<Victim>) -> bool {
@@ -24,11 +27,24 @@ impl Ledger<'_> {
 
     /// The nodes and clients that a text names.
     pub(crate) fn named_in(&self, text: &str) -> BTreeSet<Victim> {
-        let separates = |c: char| c.is_whitespace() || ",;:()/".contains(c);
-        let words: BTreeSet<&str> = text.split(separates).map(|word| word.trim_end_matches(['.', '\''])).collect();
+        let words = words(text);
         let nodes = self.history.nodes.iter().filter(|node| words.contains(node.to_string().as_str()));
         let clients = (0..).map(ClientId).zip(&self.history.clients).filter(|(_, name)| words.contains(name.as_str()));
         nodes.copied().map(Victim::Node).chain(clients.map(|(client, _)| Victim::Client(client))).collect()
+    }
+
+    /// The queues that a text names, and the metadata.
+    pub(crate) fn groups_in(&self, text: &str) -> BTreeSet<&str> {
+        let words = words(text);
+        let known = self.groups.values().chain(&self.history.queues).map(String::as_str);
+        known.chain([METADATA]).filter(|name| words.contains(name)).collect()
+    }
+
+    /// Whether `fault` is an operator's step in other queues than those that `sentence` is about.
+    pub(crate) fn is_elsewhere(&self, fault: &FaultWindow, sentence: &str) -> bool {
+        let Some(step) = self.history.faults.get(fault.fault as usize) else { return false };
+        let (changed, meant) = (self.groups_in(step), self.groups_in(sentence));
+        fault.victims.is_empty() && !changed.is_empty() && !meant.is_empty() && changed.is_disjoint(&meant)
     }
 
     fn add_parties(&self, at: Position, parties: &mut BTreeSet<Victim>) {
@@ -64,6 +80,11 @@ impl Ledger<'_> {
             _ => {}
         }
     }
+}
+
+fn words(text: &str) -> BTreeSet<&str> {
+    let separates = |c: char| c.is_whitespace() || ",;:()/".contains(c);
+    text.split(separates).map(|word| word.trim_end_matches(['.', '\''])).collect()
 }
 
 /// The node whose client an observation speaks of.

@@ -133,7 +133,8 @@ impl Ledger<'_> {
         if let (Some(&first), Some(&last)) = (positions.iter().min(), positions.iter().max()) {
             let parties = self.parties(&witness.sentence, positions);
             for fault in self.faults.iter().filter(|fault| concerns(&fault.victims, &parties)) {
-                if fault.began <= last && fault.ended.is_none_or(|ended| ended >= first) {
+                let overlaps = fault.began <= last && fault.ended.is_none_or(|ended| ended >= first);
+                if overlaps && !self.is_elsewhere(fault, &witness.sentence) {
                     told.push(fault.began);
                     told.extend(fault.ended.filter(|&ended| ended <= last));
                 }

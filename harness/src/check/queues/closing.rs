@@ -4,11 +4,12 @@
 //! order in which it was done: the acks, then the channel's end. So the end may put back only what was not acked. A
 //! node that is given up takes everything of all its clients with it, acks that are under way among it; that is told
 //! apart by another consumer of the same node that stays. Once the broker has agreed to the goodbye, nothing is under
-//! way any more: whatever puts a message back later, the broker spoke too soon.
+//! way any more: whatever puts a message back later, the broker spoke too soon. So it did if the message had been put
+//! back before, and the client's node had not heard of that: then it cannot have known what became of the ack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren::platform::{GroupId, NodeId, Observation};
+use warren::platform::{GroupId, LogIndex, NodeId, Observation};
 
 use crate::{
     check::{
@@ -48,12 +49,20 @@ pub(crate) fn forgotten_acks(
     let mut checked = 0;
     for (channel, paired) in pairing::pair(ledger) {
         let (Some(closed), Some(words)) = (closed.get(&channel), words.get(&channel)) else { continue };
+        let mut heard: BTreeMap<GroupId, LogIndex> = BTreeMap::new();
         for word in words.iter().filter(|word| word.final_word && word.at < *closed) {
             let Some(given) = paired.sent.get(&word.tag) else { continue };
             checked += 1;
             let Some(Some(end)) = ends.get(given).filter(|end| end.is_some_and(|end| !end.settled)) else { continue };
             let own = own_ends.get(&(given.group, paired.node, paired.number));
-            if end.at > *closed || own.is_some_and(|(first, last)| (*first..=*last).contains(&end.place)) {
+            let by_own_end = own.is_some_and(|(first, last)| (*first..=*last).contains(&end.place));
+            let mut unheard = || {
+                let applied = heard.entry(given.group);
+                let applied = *applied.or_insert_with(|| applied_before(ledger, paired.node, given.group, *closed));
+                !ledger.is_deleted(given.group)
+                    && entry_of(ledger, given.group, end).is_some_and(|index| applied < index)
+            };
+            if end.at > *closed || by_own_end || unheard() {
                 let sentence = format!(
                     "{} acked message {} of {} on channel {} at {} and then closed its connection in order, at {}; but \
                      the message was put back at {}",
@@ -70,6 +79,28 @@ pub(crate) fn forgotten_acks(
         }
     }
     (checked, None)
+}
+
+/// The entry of the queue's log that ended an attempt.
+fn entry_of(ledger: &Ledger<'_>, group: GroupId, end: &End) -> Option<LogIndex> {
+    ledger.tape().queues.get(&group)?.facts[end.place..].iter().find_map(|fact| match *fact.what {
+        Observation::Applied { index, .. } => Some(index),
+        _ => None,
+    })
+}
+
+/// How far `node` had applied the queue's log right before `at`.
+fn applied_before(ledger: &Ledger<'_>, node: NodeId, queue: GroupId, at: Position) -> LogIndex {
+    let last =
+        ledger.history.events[..at].iter().rev().find_map(|event| match event.kind {
+            EventKind::Observed {
+                node: of,
+                observation:
+                    Observation::Applied { group, index, .. } | Observation::SnapshotInstalled { group, index, .. },
+            } if (of, group) == (node, queue) => Some(index),
+            _ => None,
+        });
+    last.unwrap_or_default()
 }
 
 /// The places, among the facts of its queue's log, of the entry that ended each channel and no other one of its node,

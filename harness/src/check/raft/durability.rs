@@ -74,7 +74,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
                 let last = last.max(snapshot);
                 let made = promises.entry((node, group)).or_default();
                 checked += made.count();
-                let known = logs.of(node, group).get(last.0.0).map(|entry| entry.term);
+                let known = made.log.and_then(|(index, _)| logs.of(node, group).get(index)).map(|entry| entry.term);
                 let broken = made.broken(&Found { term, vote, last }, known);
                 made.restarted = false;
                 if let Some((index, _)) = &mut made.log {
@@ -204,8 +204,7 @@ impl Promises {
         vote.or(self.log.filter(|(index, _)| *index > 0).map(|(_, at)| at)).or(self.term.map(|(_, at)| at))
     }
 
-    /// What was forgotten, and the event that had promised it. `known`: the term that the log had at the index where
-    /// the recovered one ends.
+    /// What was forgotten, and the event that had promised it. `known`: the term of the last entry that was promised.
     fn broken(&self, found: &Found, known: Option<u64>) -> Option<(String, Position)> {
         if let Some((term, candidate, at)) = self.vote {
             let kept = found.term > term || (found.term == term && found.vote == Some(candidate));
@@ -219,6 +218,11 @@ impl Promises {
         let (index, at) = self.log?;
         if found.last.0.0 < index {
             return Some((format!("its log beyond {} (acknowledged up to {index})", found.last.0.0), at));
+        }
+        // In an election such a log counts as older than the one that was promised.
+        if found.last.0.0 > index && known.is_some_and(|term| found.last.1.0 < term) {
+            let (last, term) = (found.last.0.0, found.last.1.0);
+            return Some((format!("that entry {index} had replaced those of term {term}, which go up to {last}"), at));
         }
         let replaced = found.last.0.0 == index && known.is_some_and(|term| term != found.last.1.0);
         replaced.then(|| (format!("entry {index} of its log, which now has term {}", found.last.1.0), at))

@@ -21,7 +21,9 @@ mod stalled;
 mod standstill;
 mod temporary;
 mod topology;
+mod unburied;
 mod unheeded;
+mod unreclaimed;
 
 use std::collections::BTreeMap;
 

@@ -207,6 +207,13 @@ fn nothing_stays_with_a_node_whose_clients_have_all_left() {
     let consuming = [settled(1), attached(1, None)];
     held(&consuming).wait(20).drained().rejected(Liveness, "orders still serves a consumer of channel 7 of n1");
     held(&[&consuming[..], &[detached]].concat()).wait(20).drained().accepted(Liveness);
+    // Where it is known whose channel that was, its end is all that the witness needs.
+    let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
+    let known = story().tell(N1, told).opened(2, ChannelId(9), N1).tell(N1, opened()).tell(N1, leader(1));
+    let known = [N1, N2, N3].into_iter().fold(known, |story, node| told_by(story, node, &[&[attached(1, None)]]));
+    let left = known.hit(&[Victim::Node(N1)]).over().healed().lost(PUB).lost(CON).lost(ChannelId(9));
+    let result = left.wait(20).drained().rejected(Liveness, "channel 7 of n1 at the end, although con-1 left it at");
+    assert_eq!(result.witness.len(), 1, "{:?}", result.witness);
     // The clients left a moment ago.
     held(&[]).wait(6).lost(CON_2).opened(2, ChannelId(9), N1).lost(ChannelId(9)).drained().accepted(Liveness);
 }

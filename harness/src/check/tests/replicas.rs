@@ -155,6 +155,19 @@ fn what_a_leader_counted_as_durable_must_survive_a_kill() {
 }
 
 #[test]
+fn entries_that_were_replaced_must_not_come_back_behind_those_that_replaced_them() {
+    let persisted = |last| Observation::Persisted { group: GROUP, last: LogIndex(last) };
+    let found = |last| {
+        let three = story().tell(N1, appended(1, 1, 10)).tell(N1, appended(2, 1, 11)).tell(N1, appended(3, 1, 12));
+        let replaced = three.tell(N1, persisted(3)).tell(N1, appended(2, 2, 20)).tell(N1, persisted(2));
+        restart(replaced, NodeDown::Killed, recovered(2, None, last))
+    };
+    found((3, 1)).rejected(Durability, "entry 2 had replaced those of term 1");
+    found((2, 2)).accepted(Durability);
+    found((3, 2)).accepted(Durability);
+}
+
+#[test]
 fn a_promise_ends_when_its_entries_are_replaced() {
     let acknowledged = Observation::AppendAcknowledged { group: GROUP, term: Term(1), index: LogIndex(2) };
     let story = story().tell(N1, appended(1, 1, 10)).tell(N1, appended(2, 1, 11)).tell(N1, acknowledged);

@@ -22,9 +22,14 @@ fn three() -> Story {
 
 /// What the next entries of the log did.
 fn then(story: Story, entries: &[&[Observation]]) -> Story {
+    then_by(story, N1, entries)
+}
+
+/// The same, as `node` tells it.
+fn then_by(story: Story, node: NodeId, entries: &[&[Observation]]) -> Story {
     (2..).zip(entries).fold(story, |story, (index, facts)| {
-        let story = facts.iter().fold(story, |story, fact| story.tell(N1, fact.clone()));
-        story.tell(N1, applied(index, 1, index, index))
+        let story = facts.iter().fold(story, |story, fact| story.tell(node, fact.clone()));
+        story.tell(node, applied(index, 1, index, index))
     })
 }
 
@@ -98,6 +103,10 @@ fn what_was_acked_before_a_close_in_order_stays_acked() {
     let given_up = [&forgotten[..], &[detached(8)]].concat();
     let closed = |story: Story| story.event(EventKind::ClosedInOrder { channel: CHANNEL }).lost(CHANNEL);
     closed(then(acked(), &[&both, &given_up])).accepted(SettleApplied);
+    // Its own node had not heard of that, and agreed to the close without knowing what became of the acks.
+    let unheard = || then_by(acked(), N2, &[&both, &given_up]);
+    closed(unheard()).rejected(SettleApplied, "the message was put back");
+    closed(unheard().tell(N1, snapshot(9, 1, 9))).accepted(SettleApplied);
     // But not after the broker had agreed to the close: by then nothing was under way.
     then(in_order(), &[&both, &given_up]).rejected(SettleApplied, "the message was put back");
 }

@@ -163,6 +163,10 @@ struct Head {
     skewed_clocks: bool,
     #[serde(default)]
     consumer_timeout_ms: Option<u64>,
+    #[serde(default)]
+    body_max: Option<u64>,
+    #[serde(default)]
+    stored_at_end: Vec<crate::history::Stored>,
     /// Of the run, and how many events there are; earlier versions did not say.
     trace_hash: Option<String>,
     events: Option<usize>,
@@ -177,8 +181,8 @@ impl Head {
     fn into_history(self) -> History {
         let Self { clients, queues, nodes, faults, locks, exchanges, .. } = self;
         let history = History { clients, queues, nodes, faults, locks, exchanges, ..History::default() };
-        let Self { rules, publishing, skewed_clocks, consumer_timeout_ms, .. } = self;
-        History { rules, publishing, skewed_clocks, consumer_timeout_ms, ..history }
+        let Self { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, stored_at_end, .. } = self;
+        History { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, stored_at_end, ..history }
     }
 }
 

@@ -122,6 +122,12 @@ impl SimDiskControl {
         self.0.stored_bytes()
     }
 
+    /// The same of the files whose names begin with `prefix`.
+    pub fn stored_bytes_in(&self, prefix: &str) -> u64 {
+        let names = self.0.names.borrow();
+        names.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, inode)| inode.contents.borrow().len()).sum()
+    }
+
     /// Bytes that a power loss now could take.
     pub fn unsynced_bytes(&self) -> u64 {
         self.0.unsynced_bytes()
