@@ -15,7 +15,7 @@ use crate::{
         ledger::{Attempt, Ledger, Position},
         verdict::{Witness, nodes, seconds},
     },
-    history::{EventKind, PublishOutcome, QueueId, Victim},
+    history::{ChannelId, EventKind, PublishOutcome, QueueId, Victim},
 };
 
 /// How long a leader may take a node for well that is not, in nanoseconds.
@@ -80,6 +80,8 @@ pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
     let mut health = Health::default();
     let mut queues: BTreeMap<GroupId, Queue> = BTreeMap::new();
     let (mut changed, mut checked) = (0, 0);
+    // Those whose node has run since they were opened: a client may go on publishing to a process that is gone.
+    let mut connected: BTreeMap<ChannelId, NodeId> = BTreeMap::new();
     // No queue can have stood still for long enough before.
     let mut look_at = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
@@ -115,7 +117,9 @@ pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                 Observation::GroupClosed { group } => drop(queues.remove(group)),
                 _ => {}
             },
-            EventKind::Publish { queue, channel, .. } if !answered.contains(&at) => {
+            EventKind::ChannelOpened { channel, node, .. } => drop(connected.insert(*channel, *node)),
+            EventKind::NodeDown { node, .. } => connected.retain(|_, to| to != node),
+            EventKind::Publish { queue, channel, .. } if connected.contains_key(channel) && !answered.contains(&at) => {
                 let Some(through) = ledger.channels.get(channel) else { continue };
                 let Some(group) = group_of(ledger, *queue) else { continue };
                 let Some(queue) = queues.get_mut(&group) else { continue };

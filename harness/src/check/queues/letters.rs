@@ -38,8 +38,8 @@ struct Death {
     group: GroupId,
     number: u64,
     reason: Reason,
-    /// Its queue was told that it has arrived.
-    buried: bool,
+    /// When its queue was told that it has arrived.
+    buried: Option<Position>,
     /// Its queue had been deleted by then: who still held something there may have said so later.
     late: bool,
 }
@@ -72,10 +72,14 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     for death in deaths.iter().filter(|death| !death.late) {
         let circle = circles.get(&death.group).filter(|_| death.reason == Reason::Rejected);
         let Some(onward) = onward.get(&death.group).or(circle.map(|circle| &circle.queues)) else { continue };
+        // What a full queue refuses stays where it was, also until the drain is over, or goes with its deleted queue.
+        if death.buried.is_none_or(|buried| buried > last_round) && ledger.rules(onward[0]).refuses {
+            continue;
+        }
         // Deleting a queue waits a while for its dead letters.
         let died = ledger.time(death.at).0;
         let too_long = || ledger.calm().disturbed(died, died.saturating_add(DELETE_PATIENCE));
-        if ledger.is_deleted(death.group) && !death.buried && too_long() {
+        if ledger.is_deleted(death.group) && death.buried.is_none() && too_long() {
             continue;
         }
         let Some(&message) = numbered.get(&(death.group, death.number)).filter(|_| death.at < last_round) else {
@@ -148,13 +152,13 @@ fn refused(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
 fn deaths(ledger: &Ledger<'_>) -> Vec<Death> {
     let mut deaths = Vec::new();
     for (&group, tape) in &ledger.tape().queues {
-        let mut buried = BTreeSet::new();
+        let mut buried = BTreeMap::new();
         let ended = tape.facts.iter().position(|fact| matches!(fact.what, Observation::QueueEnded { .. }));
         for (position, fact) in tape.facts.iter().enumerate().rev() {
             match *fact.what {
-                Observation::Settled { message, .. } => drop(buried.insert(message)),
+                Observation::Settled { message, .. } => drop(buried.insert(message, fact.at)),
                 Observation::GivenUp { message: number, reason, .. } => {
-                    let buried = buried.contains(&number);
+                    let buried = buried.get(&number).copied();
                     let late = ended.is_some_and(|ended| ended < position);
                     deaths.push(Death { at: fact.at, group, number, reason, buried, late });
                 }

@@ -71,6 +71,19 @@ fn what_is_rejected_once_the_queue_is_deleted_goes_with_it() {
 }
 
 #[test]
+fn a_dead_letter_that_a_full_queue_refuses_goes_with_its_own_queue() {
+    let deleted = |refuses: bool| {
+        let mut story =
+            rejected_for_good().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(3, 1, 3, 3));
+        story.history.rules =
+            vec![letters(), QueueRules { refuses, length_max: refuses.then_some(1), ..QueueRules::default() }];
+        story.wait(5).tell(N1, Observation::GroupClosed { group: GROUP }).last_round().drained()
+    };
+    deleted(true).is(DeadLetter, InvariantVerdict::Vacuous);
+    deleted(false).rejected(DeadLetter, "never came to");
+}
+
+#[test]
 fn what_is_given_up_must_arrive_where_dead_letters_go() {
     let lost = || rejected_for_good().last_round().drained();
     lost().rejected(DeadLetter, "it never came to other");

@@ -63,6 +63,13 @@ fn nothing_is_owed_without_a_majority_nor_right_after_things_changed_nor_to_nobo
 }
 
 #[test]
+fn what_is_published_to_a_process_that_is_gone_awaits_no_commit() {
+    let restarted = || faulty(&[Victim::Node(N3)]).down(N1, NodeDown::PowerLost).up(N1);
+    blamed(restarted().publish(m(1)).wait(BOUND_S + 2), false);
+    blamed(restarted().opened(0, PUB, N1).publish(m(1)).wait(BOUND_S + 2), true);
+}
+
+#[test]
 fn an_operators_step_is_no_reason_to_stand_still() {
     let shrunk = |seconds| {
         let step = in_vain(faulty(&[Victim::Node(N3)]), seconds).event(EventKind::FaultBegan { fault: 1 });
