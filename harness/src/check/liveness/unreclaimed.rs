@@ -19,10 +19,14 @@ use crate::check::evidence::{
 
 /// Bytes of a simulated node's log that has nothing to hold: its least number of files, spare ones, and half as much.
 const EMPTY_LOG_MAX: u64 = 12 << 20;
-/// Bytes of one queue's messages that may wait in the log for a snapshot, or be in the last one.
-const QUEUE_BYTES_MAX: u64 = 16 << 20;
+/// What counts of one queue's messages at most: so many bytes, and so many of the largest ones. A file of the log is as
+/// large as the batch that fills it, and with a slow disk that is all that publishers may have under way.
+const QUEUE_BYTES_MAX: u64 = 128 << 20;
+const QUEUE_BODIES_MAX: u64 = 64;
 /// Files of pages that may be there without a message: spare ones, the one being written, and one on its way out.
 const PAGE_FILES_MAX: u64 = 6;
+/// And for each queue: its last snapshot may name two files' worth, in files that hold three quarters of others.
+const PAGE_FILES_OF_A_QUEUE: u64 = 8;
 /// What a message takes in the log besides its body.
 const ENVELOPE_BYTES: u64 = 256;
 /// A page may be a single message, and begins at a sector.
@@ -50,10 +54,12 @@ pub(crate) fn unreclaimed(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witne
     }
     let each = body_max + ENVELOPE_BYTES;
     let messages = numbered.values().sum::<u64>().max(ledger.attempts.len() as u64);
-    let kept = (messages * each).min((QUEUE_BYTES_MAX + each) * numbered.len().max(1) as u64);
+    let queues = numbered.len().max(1) as u64;
+    let kept = (messages * each).min((QUEUE_BYTES_MAX + QUEUE_BODIES_MAX * each) * queues);
     let fresh = settled_lately.into_values().max().unwrap_or(0);
     let log_max = EMPTY_LOG_MAX + COPIES * kept;
-    let pages_max = PAGE_FILES_MAX * (PAGE_FILE_BYTES + body_max) + COPIES * fresh * (body_max + SECTOR_BYTES);
+    let files = PAGE_FILES_MAX + PAGE_FILES_OF_A_QUEUE * queues;
+    let pages_max = files * (PAGE_FILE_BYTES + body_max) + COPIES * fresh * (body_max + SECTOR_BYTES);
 
     let running = ledger.running();
     let mut checked = 0;

@@ -25,9 +25,9 @@ fn a_log_that_holds_much_more_than_has_passed_is_reported() {
 
 #[test]
 fn what_a_disk_may_hold_does_not_grow_with_the_run() {
-    assert!(blamed(100_000, (64, 0), |story| story));
-    assert!(blamed(100_000, (0, 103), |story| story));
-    assert!(!blamed(100_000, (63, 102), |story| story));
+    assert!(blamed(100_000, (589, 0), |story| story));
+    assert!(blamed(100_000, (0, 239), |story| story));
+    assert!(!blamed(100_000, (588, 238), |story| story));
 }
 
 #[test]
