@@ -292,7 +292,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         _ if platform.sabotaged(Sabotage::IncarnationFromClock) => platform.wall().as_secs() / 60,
         incarnation => incarnation,
     };
-    let bugs = [Sabotage::CopyUnsynced, Sabotage::DamageCut, Sabotage::OldTailStays];
+    let bugs = [Sabotage::CopyUnsynced, Sabotage::DamageCut, Sabotage::OldTailStays, Sabotage::SnapshotTakesTail];
     let planted = bugs.into_iter().find(|bug| platform.sabotaged(*bug));
     let (wal, recovered) = match Wal::open_with(platform.disk().clone(), config.wal, planted).await {
         Err(StorageError::Corrupt { .. }) if platform.sabotaged(Sabotage::CorruptStartsEmpty) => {
@@ -313,6 +313,9 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         tracing::info!("the data folder is empty: with --rejoin this node waits for a member of its cluster");
     }
     let pages = Pages::recover(platform.disk().clone(), &recovered).await?.with_files_of(config.page_file_bytes);
+    if platform.sabotaged(Sabotage::PageFileTwice) {
+        pages.repeat_last_number();
+    }
     let address = config.cluster_address.clone();
     let listener = platform.listen(&address).await.map_err(|source| NodeError::Listen { address, source })?;
 

@@ -311,6 +311,7 @@ impl<P: Platform> Channel<P> {
         if self.cluster().platform().sabotaged(Sabotage::RevokeUnheard) {
             return;
         }
+        self.unacked.keeps_revoked = self.cluster().platform().sabotaged(Sabotage::RevokedSeemsHeld);
         self.unacked.revoke(group, false);
         self.parked.retain(|(of, ..)| *of != group);
         self.sharing.forget(group);

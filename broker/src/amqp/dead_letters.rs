@@ -126,7 +126,9 @@ impl<P: Platform> Forwarder<'_, P> {
         let (name, to, mut letters) = found.expect("nothing was awaited since the round began");
         cluster.read_letters(&mut letters).await;
         // What the exchange is bound to is only known behind it.
-        cluster.catch_up().await;
+        if !cluster.platform().sabotaged(Sabotage::LettersRoutedEarly) {
+            cluster.catch_up().await;
+        }
         let seconds = cluster.platform().wall().as_secs();
         let (vhost, queue) = split(&name);
         let mut written = 0;

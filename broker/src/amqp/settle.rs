@@ -58,20 +58,26 @@ impl<P: Platform> Channel<P> {
     }
 
     fn settle(&mut self, tag: u64, multiple: bool, settle: Settle) -> Result<(), AmqpError> {
-        let Ok(taken) = self.unacked.take(tag, multiple) else {
+        let Ok(tags) = self.unacked.reserve(tag, multiple) else {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("unknown delivery tag {tag}")));
         };
         if settle == Settle::Ack && Sabotage::DropAck.strikes(self.cluster().platform(), tag, 20) {
+            self.unacked.take_tags(&tags);
             return Ok(());
         }
         if settle == Settle::Ack {
-            self.parts.server.tally.add(Counted::Acked, taken.count());
+            self.parts.server.tally.add(Counted::Acked, tags.len());
         }
         match &mut self.transaction {
-            Some(transaction) => transaction.settle(taken, settle),
-            None => self.settle_taken(taken, settle),
+            Some(transaction) => transaction.settle(tags, settle),
+            None => self.settle_tags(&tags, settle),
         }
         Ok(())
+    }
+
+    pub(super) fn settle_tags(&mut self, tags: &[u64], settle: Settle) {
+        let taken = self.unacked.take_tags(tags);
+        self.settle_taken(taken, settle);
     }
 
     /// Settles what was taken out of the channel's deliveries.

@@ -13,7 +13,6 @@ use super::{
     confirm::Confirms,
     error::{AmqpError, ReplyCode},
     publish::Routed,
-    unacked::Taken,
 };
 use crate::{
     platform::{Platform, Sabotage},
@@ -25,7 +24,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     publishes: Vec<Gathered>,
-    settles: Vec<(Taken, Settle)>,
+    /// With their delivery tags.
+    settles: Vec<(Vec<u64>, Settle)>,
 }
 
 /// A publish that waits for the commit.
@@ -45,8 +45,8 @@ impl Transaction {
         self.publishes.push(Gathered { publish: publish.clone(), routed, queues });
     }
 
-    pub(super) fn settle(&mut self, taken: Taken, settle: Settle) {
-        self.settles.push((taken, settle));
+    pub(super) fn settle(&mut self, tags: Vec<u64>, settle: Settle) {
+        self.settles.push((tags, settle));
     }
 }
 
@@ -69,8 +69,9 @@ impl<P: Platform> Channel<P> {
                 Tx::RollbackOk(tx::RollbackOk {})
             }
             Tx::Rollback(_) => {
-                for (taken, _) in self.transaction.replace(Transaction::default()).unwrap_or_default().settles {
-                    self.unacked.put_back(taken);
+                self.transaction = Some(Transaction::default());
+                if !self.cluster().platform().sabotaged(Sabotage::RollbackLosesTags) {
+                    self.unacked.roll_back();
                 }
                 Tx::RollbackOk(tx::RollbackOk {})
             }
@@ -93,8 +94,8 @@ impl<P: Platform> Channel<P> {
         self.transaction = Some(Transaction::default());
         // The channel ends with an error, and must not leave its connection blocked.
         result.inspect_err(|_| self.go_on())?;
-        for (taken, settle) in settles {
-            self.settle_taken(taken, settle);
+        for (tags, settle) in settles {
+            self.settle_tags(&tags, settle);
         }
         // The client takes its acks for final once it has the answer. That may take as long as publishes may.
         let (cluster, settling) = (self.cluster().clone(), self.settling.clone());

@@ -17,7 +17,10 @@ pub(super) struct Unacked {
     /// Tags whose messages the cluster took back, with their consumers. The client cannot know, so settling them is no
     /// error.
     revoked: BTreeMap<u64, Option<u64>>,
-    /// How many of those came through consumers.
+    /// Tags that an open transaction has settled. They stay where they are until it ends, for the cluster may take
+    /// their messages back meanwhile, or repeat them.
+    reserved: BTreeSet<u64>,
+    /// How many of the revoked ones came through consumers.
     revoked_consumed: u32,
     /// How many of the held ones came through consumers, and through each.
     consumed: u32,
@@ -25,6 +28,8 @@ pub(super) struct Unacked {
     /// The times of the last look at how old the held ones are, and of the next.
     looked: Duration,
     next_look: Duration,
+    /// A planted bug: what the cluster takes back stays among `messages`.
+    pub(super) keeps_revoked: bool,
 }
 
 /// Deliveries that were taken out to be settled, by tag.
@@ -35,10 +40,6 @@ impl Taken {
     /// The highest tag; 0 if there is none.
     pub(super) fn last(&self) -> u64 {
         self.0.last_key_value().map_or(0, |(tag, _)| *tag)
-    }
-
-    pub(super) fn count(&self) -> usize {
-        self.0.len()
     }
 
     /// The consumers that they came through.
@@ -84,7 +85,12 @@ impl Unacked {
     pub(super) fn hold(&mut self, group: GroupId, number: MessageNumber, consumer: Option<u64>) -> u64 {
         let tag = self.next_tag();
         let since = self.next_look;
-        self.put_back(Taken(BTreeMap::from([(tag, Held { group, number, consumer, since })])));
+        self.messages.insert((group, number));
+        if let Some(consumer) = consumer {
+            self.consumed += 1;
+            *self.by_consumer.entry(consumer).or_default() += 1;
+        }
+        self.held.insert(tag, Held { group, number, consumer, since });
         tag
     }
 
@@ -100,7 +106,7 @@ impl Unacked {
     pub(super) fn look(&mut self) -> BTreeMap<GroupId, Duration> {
         self.looked = self.next_look;
         let mut ages = BTreeMap::new();
-        for held in self.held.values() {
+        for (_, held) in self.held.iter().filter(|(tag, _)| !self.reserved.contains(tag)) {
             ages.entry(held.group).or_insert(self.looked.saturating_sub(held.since));
         }
         ages
@@ -121,18 +127,6 @@ impl Unacked {
         self.by_consumer.get(&consumer).copied().unwrap_or(0)
     }
 
-    /// Undoes a [`Self::take`].
-    pub(super) fn put_back(&mut self, taken: Taken) {
-        for (tag, held) in taken.0 {
-            self.messages.insert((held.group, held.number));
-            if let Some(consumer) = held.consumer {
-                self.consumed += 1;
-                *self.by_consumer.entry(consumer).or_default() += 1;
-            }
-            self.held.insert(tag, held);
-        }
-    }
-
     pub(super) fn holds(&self, group: GroupId, number: MessageNumber) -> bool {
         self.messages.contains(&(group, number))
     }
@@ -147,23 +141,45 @@ impl Unacked {
     /// # Errors
     /// If `tag` is not held, as RabbitMQ does: nothing is taken then.
     pub(super) fn take(&mut self, tag: u64, multiple: bool) -> Result<Taken, UnknownTag> {
-        let known = |tag| self.held.contains_key(&tag) || self.revoked.contains_key(&tag);
+        let tags = self.covered(tag, multiple)?;
+        Ok(self.take_tags(&tags))
+    }
+
+    /// The same tags, for [`Self::take_tags`] when their transaction is committed. They cannot be settled again, unless
+    /// it is rolled back.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    pub(super) fn reserve(&mut self, tag: u64, multiple: bool) -> Result<Vec<u64>, UnknownTag> {
+        let tags = self.covered(tag, multiple)?;
+        self.reserved.extend(&tags);
+        Ok(tags)
+    }
+
+    pub(super) fn roll_back(&mut self) {
+        self.reserved.clear();
+    }
+
+    fn covered(&self, tag: u64, multiple: bool) -> Result<Vec<u64>, UnknownTag> {
+        let is_free = |tag: &u64| !self.reserved.contains(tag);
+        let known = |tag| is_free(&tag) && (self.held.contains_key(&tag) || self.revoked.contains_key(&tag));
         let (first, last) = match (tag, multiple) {
             (0, true) => (0, u64::MAX),
             (_, _) if !known(tag) => return Err(UnknownTag),
             (_, true) => (0, tag),
             (_, false) => (tag, tag),
         };
-        let revoked_consumed = &mut self.revoked_consumed;
-        self.revoked.retain(|tag, consumer| {
-            let keep = !(first..=last).contains(tag);
-            *revoked_consumed -= u32::from(!keep && consumer.is_some());
-            keep
-        });
-        let tags: Vec<u64> = self.held.range(first..=last).map(|(tag, _)| *tag).collect();
+        let held = self.held.range(first..=last).map(|(tag, _)| *tag);
+        Ok(held.chain(self.revoked.range(first..=last).map(|(tag, _)| *tag)).filter(is_free).collect())
+    }
+
+    /// Takes out those of `tags` whose messages the channel still has, and forgets the others.
+    pub(super) fn take_tags(&mut self, tags: &[u64]) -> Taken {
         let mut taken = Taken::default();
-        for tag in tags {
-            let held = self.held.remove(&tag).expect("just listed");
+        for &tag in tags {
+            self.reserved.remove(&tag);
+            self.revoked_consumed -= u32::from(self.revoked.remove(&tag).flatten().is_some());
+            let Some(held) = self.held.remove(&tag) else { continue };
             self.messages.remove(&(held.group, held.number));
             if let Some(consumer) = held.consumer {
                 self.consumed -= 1;
@@ -171,17 +187,20 @@ impl Unacked {
             }
             taken.0.insert(tag, held);
         }
-        Ok(taken)
+        taken
     }
 
     /// Forgets what was delivered from `group`: it will go to someone else, or is gone with its queue. Only in the
     /// first case it counts until the client settles it: one that hears that the queue is gone may never do so.
     pub(super) fn revoke(&mut self, group: GroupId, is_gone: bool) {
+        let keeps_revoked = self.keeps_revoked;
         let Self { held, messages, revoked, revoked_consumed, consumed, by_consumer, .. } = self;
         held.retain(|tag, message| {
             let keep = message.group != group;
             if !keep {
-                messages.remove(&(group, message.number));
+                if !keeps_revoked {
+                    messages.remove(&(group, message.number));
+                }
                 if let Some(consumer) = message.consumer {
                     *consumed -= 1;
                     give_back(by_consumer, consumer);
@@ -279,6 +298,25 @@ mod tests {
         assert_eq!(look(&mut unacked), [(QUEUE, 1), (OTHER, 0)]);
         assert!(take(&mut unacked, 1, false).is_ok());
         assert_eq!(look(&mut unacked), [(QUEUE, 1), (OTHER, 1)]);
+    }
+
+    #[test]
+    fn what_a_transaction_settles_stays_until_it_is_committed() {
+        let mut unacked = four();
+        assert_eq!(unacked.reserve(2, true), Ok(vec![1, 2]));
+        assert_eq!(unacked.reserve(2, false), Err(UnknownTag));
+        assert_eq!(unacked.reserve(3, true), Ok(vec![3]));
+        assert!(unacked.holds(QUEUE, MessageNumber(11)), "a repeated delivery is still recognised");
+        assert_eq!(take(&mut unacked, 0, true), Ok(Settled::from([(OTHER, numbers(&[14]))])));
+        // What the cluster takes back meanwhile is not held again after a rollback, but may still be settled.
+        unacked.revoke(QUEUE, false);
+        unacked.roll_back();
+        assert!(!unacked.holds(QUEUE, MessageNumber(11)));
+        assert_eq!(unacked.reserve(1, false), Ok(vec![1]));
+        unacked.roll_back();
+        let tags = unacked.reserve(3, true).expect("the client holds it");
+        assert_eq!(unacked.take_tags(&tags).by_queue(), Settled::from([(OTHER, numbers(&[12]))]));
+        assert_eq!((unacked.consumed(), unacked.revoked_of(7)), (0, 0));
     }
 
     #[test]

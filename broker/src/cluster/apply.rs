@@ -22,7 +22,8 @@ const READY_BYTES_MAX: u64 = 1 << 20;
 
 impl<P: Platform> Inner<P> {
     pub(super) fn apply_meta(&self, command: &MetaCommand) {
-        let planted = self.platform.sabotaged(Sabotage::UnbindsNeighbours);
+        let bugs = [Sabotage::UnbindsNeighbours, Sabotage::DeleteByName, Sabotage::BoundTwice];
+        let planted = bugs.into_iter().find(|bug| self.platform.sabotaged(*bug));
         let effects = self.meta.borrow_mut().state.apply_with(planted, command);
         for effect in effects {
             match effect {
@@ -269,7 +270,9 @@ impl<P: Platform> Inner<P> {
                 let event = ChannelEvent::Deliver { group, consumer: to.consumer, delivery };
                 self.channels.borrow().tell(to.channel.channel, event);
             }
-            Effect::Revoked { channel } if channel.session == self.session => {
+            Effect::Revoked { channel }
+                if channel.session == self.session || self.platform.sabotaged(Sabotage::RevokedEverywhere) =>
+            {
                 self.channels.borrow().tell(channel.channel, ChannelEvent::Revoked { group });
             }
             Effect::Outcome { .. } | Effect::Deliver { .. } | Effect::Revoked { .. } => {}

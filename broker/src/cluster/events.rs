@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::{ChannelEvent, Cluster};
 use crate::{
-    platform::Platform,
+    platform::{Platform, Sabotage},
     queue::{DeadLetter, Delivery, Message, Outcome, Spot},
     storage::Pages,
 };
@@ -49,7 +49,7 @@ impl<P: Platform> Events<P> {
     /// # Errors
     /// If there is none.
     pub fn try_recv(&mut self) -> Result<ChannelEvent, mpsc::error::TryRecvError> {
-        if self.next.is_some() {
+        if self.next.is_some() && !self.cluster.platform().sabotaged(Sabotage::ReadOvertaken) {
             return Err(mpsc::error::TryRecvError::Empty);
         }
         let event = self.receiver.try_recv()?;

@@ -61,6 +61,8 @@ impl<P: Platform> Host for ClusterHost<P> {
         } else {
             let (mut command, time) = postcard::take_from_bytes::<Command>(command).map_err(unknown)?;
             let now = time.try_into().ok().map(u64::from_le_bytes);
+            let own = self.inner.platform.sabotaged(Sabotage::OwnClock);
+            let now = if own { Some(self.inner.wall_millis()) } else { now };
             tamper::applied(&self.inner.platform, &mut command.operations);
             self.inner.apply_queue(group, now, &command);
         }
@@ -87,7 +89,10 @@ impl<P: Platform> Host for ClusterHost<P> {
 
     fn restore(&self, group: GroupId, snapshot: &Bytes) -> Result<(), String> {
         if group == GroupId::META {
-            let state = MetaState::restore(snapshot).map_err(|error| error.to_string())?;
+            let mut state = MetaState::restore(snapshot).map_err(|error| error.to_string())?;
+            if self.inner.platform.sabotaged(Sabotage::GroupsCountedAnew) {
+                state.count_groups_anew();
+            }
             self.inner.restore_meta(state);
         } else {
             let recall = |place: &PagePlace| self.inner.pages.get().and_then(|pages| pages.recall(place));

@@ -245,11 +245,33 @@ planted! {
     SnapshotAtCommit, "snapshot-at-commit", "a snapshot bears the commit index, although its state is that of the applied one", ["replica-agreement", "no-fresh-duplicate", "no-confirmed-loss", "panic"];
     DamageCut, "damage-cut", "recovery cuts the log's last file at damage, although later frames say that the place was synced", ["monotonic", "committed-stays", "no-confirmed-loss", "durability"];
     OldTailStays, "old-tail-stays", "recovery keeps the entries of an old leader that lie behind those which replaced them", ["durability"];
+    // Ten more, written from the broker's code alone.
+    RevokedSeemsHeld, "revoked-seems-held", "a message that was taken back from a channel is dropped as a repeat when it comes there again", ["liveness"];
+    LettersRoutedEarly, "letters-routed-early", "dead letters are routed by what their node knows, without a barrier", ["dead-letter", "no-confirmed-loss"];
+    ReadOvertaken, "read-overtaken", "a channel takes its next events while a message is still being read from disk", ["publisher-order", "liveness"];
+    OwnClock, "own-clock", "a replica applies a command at its own time of day, not at the one in the log", ["replica-agreement", "ttl"];
+    DeleteByName, "delete-by-name", "a late deletion of a queue takes away its successor of the same name", ["no-confirmed-loss", "temporary-queue"];
+    BoundTwice, "bound-twice", "a binding that was made twice goes on routing after it is removed", ["change-applied"];
+    GroupsCountedAnew, "groups-counted-anew", "a node that reads a snapshot of the metadata numbers new queues on from the youngest that is left", ["replica-agreement", "liveness", "no-confirmed-loss"];
+    HeldSeemsEmpty, "held-seems-empty", "a durable queue counts as empty for its deletion although consumers hold messages", ["change-applied", "no-confirmed-loss"];
+    SnapshotTakesTail, "snapshot-takes-tail", "recovery drops the entries behind a node's own snapshot, as if it had come from the leader", ["durability", "committed-stays", "liveness", "no-confirmed-loss", "panic"];
+    SpareUncut, "spare-uncut", "a file of the log that was written over keeps the end of its old contents when it is full", ["liveness", "durability"];
+    // And the last ten.
+    RollbackLosesTags, "rollback-loses-tags", "a channel forgets the deliveries whose acks were rolled back", ["settle-applied", "liveness"];
+    RevokedEverywhere, "revoked-everywhere", "channels of other nodes that have the same number hear that their messages were taken back", ["settle-applied", "liveness", "no-ack-resurrection"];
+    ActivePassedOver, "active-passed-over", "a waiting consumer is served while the single active one has no credit", ["single-active-consumer"];
+    ExpiredServed, "expired-served", "a queue does not look whether a message has expired right before it hands it to a consumer", ["ttl"];
+    SurplusStays, "surplus-stays", "a queue that is too long gives up one message for each operation, however many are too many", ["max-length", "dead-letter"];
+    InstallingForEver, "installing-for-ever", "a replica that got a snapshot from its leader never stands for election again", ["liveness"];
+    MissedStaysShut, "missed-stays-shut", "a node that has caught up does not open the queues that were declared while it was away", ["liveness"];
+    OneWitnessWillDo, "one-witness-will-do", "a new disk counts as whole once one other voter says that it never had an entry of the queue", ["committed-stays", "no-confirmed-loss", "replica-agreement", "one-leader-per-term"];
+    SnapshotBeforePages, "snapshot-before-pages", "a snapshot goes to the log before the pages that it names are on disk", ["liveness", "durability", "no-confirmed-loss"];
+    PageFileTwice, "page-file-twice", "a restarted node gives its next file of messages the number of its last one", ["liveness", "durability"];
 }
 
 impl Sabotage {
     /// Bugs of a queue's own bookkeeping. It knows of no platform, so whoever applies a command tells it.
-    const OF_QUEUES: [Self; 23] = [
+    const OF_QUEUES: [Self; 27] = [
         Self::TurnForgotten,
         Self::RequeueAtEnd,
         Self::CreditLeaks,
@@ -273,6 +295,10 @@ impl Sabotage {
         Self::RepeatRewinds,
         Self::EndedTakesMore,
         Self::BuriesAll,
+        Self::ActivePassedOver,
+        Self::ExpiredServed,
+        Self::HeldSeemsEmpty,
+        Self::SurplusStays,
     ];
 
     /// The one of them that is planted, if one is.

@@ -182,6 +182,11 @@ impl Consumers {
         if self.single_active { self.active().is_some() } else { !self.line.is_empty() }
     }
 
+    /// The same, active or not: for a planted bug.
+    pub(super) fn any_in_line(&self) -> bool {
+        !self.line.is_empty()
+    }
+
     /// Whether the consumer is served only once those before it are gone.
     pub(super) fn waits(&self, key: ConsumerKey) -> bool {
         self.single_active && self.all.contains_key(&key) && self.arrivals.first().is_some_and(|(_, it)| *it != key)

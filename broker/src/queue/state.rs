@@ -507,7 +507,7 @@ impl QueueState {
         }
         // What was given to a consumer may still be on its way there, and comes back if it does not arrive. RabbitMQ
         // does not count it, so a transient queue does not either. A dead letter may be on its way to its next queue.
-        let held = if self.rules.transient { 0 } else { self.unacked_count() };
+        let held = if self.rules.transient || self.has(Sabotage::HeldSeemsEmpty) { 0 } else { self.unacked_count() };
         if if_empty && (self.ready_count() + held > 0 || self.has_dead_letters()) {
             return Outcome::NotEmpty;
         }
@@ -541,8 +541,11 @@ impl QueueState {
     /// Serves ready messages, lowest number first, to the consumers in line until either runs out. Those that are too
     /// old are given up instead, except for a `fresh` one.
     fn dispatch(&mut self, fresh: Option<MessageNumber>, effects: &mut Vec<Effect>) {
-        while !self.ended && self.consumers.any_credit() {
-            self.drop_expired(fresh, effects);
+        let anybody = self.has(Sabotage::ActivePassedOver);
+        while !self.ended && (self.consumers.any_credit() || (anybody && self.consumers.any_in_line())) {
+            if !self.has(Sabotage::ExpiredServed) {
+                self.drop_expired(fresh, effects);
+            }
             let Some((number, item)) = self.messages.take_next(self.has(Sabotage::RequeueAtEnd)) else { return };
             let next = self.consumers.serve_next(self.has(Sabotage::TurnForgotten));
             let (to, acks) = next.expect("someone in line has credit");

@@ -173,7 +173,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.platform.observe(Observation::HardStatePersisted { group: id, term, commit });
             }
             if let Some(snapshot) = snapshot {
-                group.installing -= 1;
+                group.installing -= usize::from(!self.platform.sabotaged(Sabotage::InstallingForEver));
                 group.node.advance_apply_to(snapshot.index.0);
                 self.restore(id, &snapshot)?;
                 // The log may have those of a later snapshot already.

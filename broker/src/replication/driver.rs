@@ -95,7 +95,13 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if platform.sabotaged(Sabotage::LogKept) {
             wal.keep_all();
         }
-        let bugs = [Sabotage::TermsLeftBehind, Sabotage::NameUnsynced, Sabotage::CutUnsynced, Sabotage::SnapshotLetGo];
+        let bugs = [
+            Sabotage::TermsLeftBehind,
+            Sabotage::NameUnsynced,
+            Sabotage::CutUnsynced,
+            Sabotage::SnapshotLetGo,
+            Sabotage::SpareUncut,
+        ];
         wal.plant(bugs.into_iter().find(|bug| platform.sabotaged(*bug)));
         // A disk of format 1 does not say that it belongs somewhere; that it counts in the metadata does.
         let counts = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
@@ -186,6 +192,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
             Input::Open(open) => self.open_if_there(open)?,
             Input::CaughtUp => {
                 self.caught_up = true;
+                if self.platform.sabotaged(Sabotage::MissedStaysShut) {
+                    self.unproven.clear();
+                }
                 for open in mem::take(&mut self.unproven) {
                     self.open_if_there(open)?;
                 }

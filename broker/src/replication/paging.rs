@@ -133,7 +133,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn write_snapshot(&mut self, id: GroupId, snapshot: Snapshot) {
         let (places, _) = named_in(&snapshot.data);
         self.pages.name(id, snapshot.index, &places);
-        if self.pages.have_written(&places) {
+        if self.pages.have_written(&places) || self.platform.sabotaged(Sabotage::SnapshotBeforePages) {
             self.gathering.records.push(Record::Snapshot(id, snapshot));
         } else {
             self.transfers.early.push((id, snapshot));

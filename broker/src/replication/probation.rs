@@ -131,15 +131,16 @@ impl Group {
     }
 
     /// Another voter has never had an entry of the group. Whether that goes for all of them: then nobody has ever
-    /// relied on this one.
-    fn is_untouched(&mut self, own: NodeId, voter: NodeId, term: u64) -> bool {
+    /// relied on this one. `hasty` is a planted bug: the others are not waited for.
+    fn is_untouched(&mut self, own: NodeId, voter: NodeId, term: u64, hasty: bool) -> bool {
         let others: Vec<NodeId> = self.members().voters.iter().copied().filter(|node| *node != own).collect();
         let Some(probation) = self.probation.as_mut().filter(|probation| probation.fence.is_none()) else {
             return false;
         };
         probation.untouched.insert(voter, term);
         let terms: Option<Vec<u64>> = others.iter().map(|node| probation.untouched.get(node).copied()).collect();
-        let Some(latest) = terms.and_then(|terms| terms.into_iter().max()) else { return false };
+        let latest = terms.and_then(|terms| terms.into_iter().max());
+        let Some(latest) = latest.or(hasty.then_some(term)) else { return false };
         let raft = &mut self.node.raft;
         raft.become_follower(latest.max(raft.term) + 1, raft::INVALID_ID);
         true
@@ -219,7 +220,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
             Word::Fence { disk, term, index } if disk == self.config.disk => group.fenced(from, (term.0, index.0)),
             Word::Untouched { disk, term } if disk == self.config.disk => {
-                if group.is_untouched(self.config.node, from, term.0) {
+                let hasty = self.platform.sabotaged(Sabotage::OneWitnessWillDo);
+                if group.is_untouched(self.config.node, from, term.0, hasty) {
                     self.end_probation(id);
                 }
             }

@@ -199,15 +199,20 @@ impl Exchange {
     pub(super) fn bind(&mut self, binding: &Binding) -> bool {
         let new = self.bindings.insert(binding.clone());
         if new {
-            let Binding { to, routing_key, arguments } = binding;
-            match &mut self.index {
-                Index::Direct(keys) => keys.add([routing_key.clone()], to),
-                Index::Fanout(all) => all.add([], to),
-                Index::Topic(topics) => topics.add(routing_key, to),
-                Index::Headers(conditions) => conditions.add(arguments, to),
-            }
+            self.add_to_index(binding);
         }
         new
+    }
+
+    /// Once for each binding, unless a bug is planted.
+    pub(super) fn add_to_index(&mut self, binding: &Binding) {
+        let Binding { to, routing_key, arguments } = binding;
+        match &mut self.index {
+            Index::Direct(keys) => keys.add([routing_key.clone()], to),
+            Index::Fanout(all) => all.add([], to),
+            Index::Topic(topics) => topics.add(routing_key, to),
+            Index::Headers(conditions) => conditions.add(arguments, to),
+        }
     }
 
     /// Whether there was such a binding.

@@ -16,7 +16,7 @@ use super::{
     split,
 };
 use crate::{
-    platform::{GroupId, NodeId},
+    platform::{GroupId, NodeId, Sabotage},
     session::{Admission, Session, Sessions},
 };
 
@@ -57,8 +57,8 @@ pub struct MetaState {
 
     /// Queues that went with their exchanges in the operation being applied. No part of the state.
     orphans: Vec<GroupId>,
-    /// For a planted bug: a deleted queue takes others' bindings with it. No part of the state.
-    planted: bool,
+    /// A bug that is planted for the command being applied. No part of the state.
+    planted: Option<Sabotage>,
 }
 
 impl Default for MetaState {
@@ -93,7 +93,7 @@ impl MetaState {
             transient: BTreeMap::new(),
             hash: 0,
             orphans: Vec::new(),
-            planted: false,
+            planted: None,
         };
         for (name, (spec, bindings)) in exchanges {
             state.insert_exchange(&name, spec);
@@ -184,9 +184,15 @@ impl MetaState {
     }
 
     /// The same as [`Self::apply`], with a bug planted or not.
-    pub(crate) fn apply_with(&mut self, planted: bool, command: &MetaCommand) -> Vec<MetaEffect> {
+    pub(crate) fn apply_with(&mut self, planted: Option<Sabotage>, command: &MetaCommand) -> Vec<MetaEffect> {
         self.planted = planted;
         self.apply(command)
+    }
+
+    /// The next group is the one behind the youngest that is still there: a planted bug.
+    pub(crate) fn count_groups_anew(&mut self) {
+        let youngest = self.names.keys().copied().filter(|group| !group.is_transient()).max();
+        self.next_group = youngest.map_or(FIRST_QUEUE_GROUP, |group| group.0 + 1);
     }
 
     pub fn queue(&self, name: &str) -> Option<&QueueRecord> {
@@ -286,7 +292,8 @@ impl MetaState {
                 Ok(MetaOutcome::Queue { group, created: true })
             }
             MetaOperation::DeleteQueue { name, group } => {
-                if self.queues.get(name).is_some_and(|queue| queue.group == *group) {
+                let any = self.planted == Some(Sabotage::DeleteByName);
+                if self.queues.get(name).is_some_and(|queue| queue.group == *group || any) {
                     self.remove_queue(name);
                     effects.push(MetaEffect::QueueDeleted { group: *group });
                 }

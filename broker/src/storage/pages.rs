@@ -202,6 +202,12 @@ impl<D: Disk> Pages<D> {
         self
     }
 
+    /// Plants a bug, right after recovery: the next file has the number of the last one that was found.
+    pub(crate) fn repeat_last_number(&self) {
+        let mut known = self.known.borrow_mut();
+        known.file = known.file.saturating_sub(1).max(1);
+    }
+
     /// What a full file has, in bytes.
     pub fn file_bytes(&self) -> u64 {
         self.known.borrow().file_bytes

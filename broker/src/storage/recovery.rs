@@ -50,6 +50,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
     let unsynced = planted == Some(Sabotage::CopyUnsynced);
     let numbers = segment::list(disk).await?;
     let mut replay = Replay { keeps_tails: planted == Some(Sabotage::OldTailStays), ..Replay::default() };
+    replay.always_replaces = planted == Some(Sabotage::SnapshotTakesTail);
     let mut segments = Vec::with_capacity(numbers.len());
     let mut previous = None;
     for &number in &numbers {
@@ -152,6 +153,8 @@ struct Replay {
     home: Option<Home>,
     /// A planted bug: entries replace those of the same indexes only.
     keeps_tails: bool,
+    /// A planted bug: every snapshot takes the place of its group's whole log.
+    always_replaces: bool,
 }
 
 #[derive(Default)]
@@ -174,7 +177,7 @@ impl Replay {
                 replayed.extent.hard_state = Some((hard_state, segment));
             }
             Stored::Snapshot { group, snapshot, replaces_log } => {
-                self.groups.entry(group).or_default().install(snapshot, replaces_log, segment);
+                self.groups.entry(group).or_default().install(snapshot, replaces_log || self.always_replaces, segment);
             }
             Stored::Forget(group) => {
                 self.groups.remove(&group);

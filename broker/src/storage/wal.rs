@@ -335,7 +335,8 @@ impl<D: Disk> Wal<D> {
             self.file.sync().await.map_err(StorageError::io("sync", &name))?;
         }
         let spare = self.spare.pop_front();
-        self.reach = spare.map_or(0, |oldest| oldest.bytes);
+        let uncut = self.planted == Some(Sabotage::SpareUncut);
+        self.reach = spare.filter(|_| !uncut).map_or(0, |oldest| oldest.bytes);
         let spare = spare.map(|oldest| segment::name(oldest.number));
         let unsynced = self.planted == Some(Sabotage::NameUnsynced);
         self.file = Rc::new(create_with(&self.disk, &segment::name(number + 1), spare, unsynced).await?);

@@ -26,8 +26,8 @@ use evidence::{
 use ferret_reports::InvariantResult;
 pub(crate) use liveness::is_consumer_timeout;
 use queues::{
-    confirms, count, delivery, expiry, length, letters, linearizability, lock, loss, order, ownership, prefetch, ranks,
-    requeue, settles, temporary,
+    changes, confirms, count, delivery, expiry, length, letters, linearizability, lock, loss, order, ownership,
+    prefetch, ranks, requeue, settles, temporary,
 };
 use raft::{durability, progress, quorum, replication};
 use serde::{Deserialize, Serialize};
@@ -85,11 +85,12 @@ pub enum Invariant {
     MaxLength,
     ConsumerPriority,
     TemporaryQueue,
+    ChangeApplied,
     Liveness,
 }
 
 impl Invariant {
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::NoConfirmedLoss,
         Self::NoPhantom,
         Self::NoFreshDuplicate,
@@ -119,6 +120,7 @@ impl Invariant {
         Self::MaxLength,
         Self::ConsumerPriority,
         Self::TemporaryQueue,
+        Self::ChangeApplied,
         Self::Liveness,
     ];
 
@@ -154,6 +156,7 @@ impl Invariant {
             Self::MaxLength => "max-length",
             Self::ConsumerPriority => "consumer-priority",
             Self::TemporaryQueue => "temporary-queue",
+            Self::ChangeApplied => "change-applied",
             Self::Liveness => "liveness",
         }
     }
@@ -205,6 +208,7 @@ impl Invariant {
             Self::MaxLength => "a queue has no more ready messages than its limit, and does not overflow below it",
             Self::ConsumerPriority => "no consumer is served while one of a higher priority has credit",
             Self::TemporaryQueue => "a temporary queue serves its subscriber in order, and goes when it should",
+            Self::ChangeApplied => "what was unbound, purged or deleted is gone, and a delete keeps to its condition",
             Self::Liveness => "after the last heal everything works again within the bound",
         }
     }
@@ -221,7 +225,10 @@ pub(crate) fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<
         Invariant::Delay => publishes(&|how| how.delay_ms.is_some()),
         Invariant::Priority => any(&|rules| rules.priorities > 0),
         Invariant::SingleActiveConsumer => any(&|rules| rules.single_active),
-        Invariant::MaxLength => any(&|rules| rules.length_max.is_some()),
+        Invariant::MaxLength => any(&|rules| rules.length_max.is_some() || rules.bytes_max.is_some()),
+        Invariant::ChangeApplied => {
+            happens(|event| matches!(event, EventKind::ChangeAsked { change, .. } if change.takes_away()))
+        }
         Invariant::ConsumerPriority => happens(|event| matches!(event, EventKind::ConsumerPriority { .. })),
         Invariant::TemporaryQueue => happens(|event| matches!(event, EventKind::Temporary { .. })),
         _ => true,
@@ -286,6 +293,7 @@ fn up_to(history: &History, at: Position) -> History {
         skewed_clocks: history.skewed_clocks,
         consumer_timeout_ms: history.consumer_timeout_ms,
         body_max: history.body_max,
+        bodies: history.bodies.clone(),
         stored_at_end: Vec::new(),
         faults: history.faults.clone(),
         events: history.events[..at].to_vec(),
@@ -332,6 +340,7 @@ fn sentence(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judge
         Invariant::MaxLength => length::max_length(ledger),
         Invariant::ConsumerPriority => liveness::consumer_priority(ledger),
         Invariant::TemporaryQueue => temporary::temporary_queue(ledger, config),
+        Invariant::ChangeApplied => changes::change_applied(ledger),
         Invariant::Liveness => liveness::liveness(ledger, config),
     }
 }

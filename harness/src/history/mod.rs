@@ -328,6 +328,11 @@ pub enum EventKind {
     Unowed {
         message: MessageId,
     },
+    /// The broker has answered the `tx.commit` that followed the settle of this tag.
+    SettleCommitted {
+        channel: ChannelId,
+        tag: u64,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -362,6 +367,16 @@ pub enum Change {
         #[serde(default)]
         number: u16,
     },
+    DeleteExchange {
+        exchange: ExchangeId,
+    },
+}
+
+impl Change {
+    /// Whether it removes something.
+    pub(crate) fn takes_away(self) -> bool {
+        !matches!(self, Self::DeclareQueue { .. } | Self::DeclareExchange { .. } | Self::Bind { .. })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -451,6 +466,9 @@ pub struct History {
     /// Bytes of the largest body that may be published; `None` where nodes of another version take part.
     #[serde(default)]
     pub body_max: Option<u64>,
+    /// Bytes of the smallest and of the largest body that can be in each queue, in their order, if that is known.
+    #[serde(default)]
+    pub bodies: Vec<[u64; 2]>,
     /// What is on each node's disk at the end, in the order of the nodes. Only simulated runs tell.
     #[serde(default)]
     pub stored_at_end: Vec<Stored>,

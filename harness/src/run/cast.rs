@@ -13,7 +13,9 @@ use super::{
 use crate::{
     faults::{ClusterView, Conducts, Operator},
     history::{ClientId, History, QueueRules},
-    scenario::{AckMode, Action, CONSUMER_TIMEOUT, ClientKind, Habits, Placement, Scenario, Target, skews_clocks},
+    scenario::{
+        AckMode, Action, CONSUMER_TIMEOUT, ClientKind, Habits, Placement, Request, Scenario, Target, skews_clocks,
+    },
     sim::{MachineId, World},
     workload::{
         Floor, Role,
@@ -86,9 +88,28 @@ pub fn names(scenario: &Scenario) -> (History, Vec<ClientRole>) {
             .filter(|timeout| *timeout != CONSUMER_TIMEOUT)
             .map(millis),
         body_max: scenario.publishers.iter().map(|group| group.body.max).max().filter(|_| scenario.from.is_none()),
+        bodies: bodies(scenario),
         ..History::default()
     };
     (history, roles)
+}
+
+/// The sizes of what can be in each queue; of none, where no queue has a limit of bytes.
+fn bodies(scenario: &Scenario) -> Vec<[u64; 2]> {
+    if scenario.queues.iter().all(|queue| queue.rules.bytes_max.is_none()) {
+        return Vec::new();
+    }
+    let of_queue = |queue: usize| {
+        let gets_letters =
+            scenario.queues.iter().flat_map(|from| from.rules.letter_queues()).any(|to| to == queue_id(queue));
+        let gets_any = gets_letters || scenario.consumers.iter().any(|group| group.habits.forward == Some(queue));
+        let senders =
+            scenario.publishers.iter().filter(|group| gets_any || group.exchange.is_some() || group.queue == queue);
+        let (least, most) =
+            (senders.clone().map(|group| group.body.min).min(), senders.map(|group| group.body.max).max());
+        [least.unwrap_or(1), most.unwrap_or(u64::MAX)]
+    };
+    (0..scenario.queues.len()).map(of_queue).collect()
 }
 
 /// Of no queue, where none does anything by itself.
@@ -171,6 +192,7 @@ pub fn add_clients<V: Venue>(
             role.setup.shares_prefetch = !group.also.is_empty();
             role.until = group.until;
             role.setup.confirms = group.habits.forward.is_some();
+            role.setup.transactions = group.habits.transactions;
             if group.habits != Habits::default() || group.channels > 1 || !group.also.is_empty() {
                 role.kind = ClientKind::Native;
             }
@@ -329,7 +351,9 @@ impl<V: Venue> Cast<'_, V> {
                 plan.role.relies = true;
                 plan.changes = group.requests.iter().flat_map(|request| changes(&scenario, group, *request)).collect();
                 (plan.interval, plan.until) = (interval(group.rate), group.until);
-                plan.last = beginning(&scenario, Some(group.queue));
+                // Other queues lose their bindings with the exchange.
+                let only = (!group.requests.contains(&Request::DeleteExchange)).then_some(group.queue);
+                plan.last = beginning(&scenario, only);
                 self.add(&group.name, move |platform, floor| admin::run(platform, plan.clone(), floor));
             }
         }

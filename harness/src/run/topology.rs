@@ -38,17 +38,16 @@ pub(super) fn beginning(scenario: &Scenario, only: Option<usize>) -> Vec<Change>
     let of = |queue: &usize| only.is_none_or(|only| only == *queue);
     let queues = (0..scenario.queues.len()).filter(of);
     let mut changes: Vec<Change> = queues.map(|queue| Change::DeclareQueue { queue: queue_id(queue) }).collect();
-    for (index, exchange) in scenario.exchanges.iter().enumerate() {
-        let (id, fanout) = (exchange_id(index), exchange.kind == ExchangeKind::Fanout);
-        changes.push(Change::DeclareExchange { exchange: id, fanout });
-        let bound = exchange.numbered().filter(|(binding, _)| of(&binding.queue));
-        changes.extend(bound.map(|(binding, number)| Change::Bind {
-            exchange: id,
-            queue: queue_id(binding.queue),
-            number,
-        }));
-    }
+    changes.extend((0..scenario.exchanges.len()).flat_map(|index| exchange_with_bindings(scenario, index, only)));
     changes
+}
+
+/// What makes an exchange with all its bindings, or `only` those of one queue.
+fn exchange_with_bindings(scenario: &Scenario, index: usize, only: Option<usize>) -> impl Iterator<Item = Change> {
+    let (exchange, of_file) = (exchange_id(index), &scenario.exchanges[index]);
+    let bound = of_file.numbered().filter(move |(binding, _)| only.is_none_or(|only| only == binding.queue));
+    let binds = bound.map(move |(binding, number)| Change::Bind { exchange, queue: queue_id(binding.queue), number });
+    [Change::DeclareExchange { exchange, fanout: of_file.kind == ExchangeKind::Fanout }].into_iter().chain(binds)
 }
 
 /// What the broker is to know of an exchange and of its bindings.
@@ -90,27 +89,25 @@ pub(super) fn headers(group: &Publishers) -> FieldTable {
     headers
 }
 
-/// What an admin's request is to the broker: to bind a queue is to make each of its bindings.
+/// What an admin's request is to the broker: to bind a queue is to make each of its bindings, and to declare an
+/// exchange is to make all that it had at the start.
 pub(super) fn changes(scenario: &Scenario, group: &Admins, request: Request) -> Vec<Change> {
-    let bindings = || {
-        let exchange = &scenario.exchanges[group.exchange.expect("requests about bindings have an exchange")];
-        exchange.numbered().filter(|(binding, _)| binding.queue == group.queue).count().max(1)
-    };
-    let count = if request.binds() { bindings() } else { 1 };
-    (0..count as u16).map(|number| change(group, request, number)).collect()
-}
-
-fn change(group: &Admins, request: Request, number: u16) -> Change {
     let queue = queue_id(group.queue);
-    let exchange = || exchange_id(group.exchange.expect("requests about bindings have an exchange"));
+    let index = || group.exchange.expect("requests about bindings have an exchange");
+    let each_binding = |change: fn(ExchangeId, QueueId, u16) -> Change| {
+        let own = scenario.exchanges[index()].numbered().filter(|(binding, _)| binding.queue == group.queue);
+        (0..own.count().max(1) as u16).map(|number| change(exchange_id(index()), queue, number)).collect()
+    };
     match request {
-        Request::Declare => Change::DeclareQueue { queue },
-        Request::Delete => Change::DeleteQueue { queue, if_empty: false, if_unused: false },
-        Request::DeleteIfEmpty => Change::DeleteQueue { queue, if_empty: true, if_unused: false },
-        Request::DeleteIfUnused => Change::DeleteQueue { queue, if_empty: false, if_unused: true },
-        Request::Purge => Change::Purge { queue },
-        Request::Bind => Change::Bind { exchange: exchange(), queue, number },
-        Request::Unbind => Change::Unbind { exchange: exchange(), queue, number },
+        Request::Declare => vec![Change::DeclareQueue { queue }],
+        Request::Delete => vec![Change::DeleteQueue { queue, if_empty: false, if_unused: false }],
+        Request::DeleteIfEmpty => vec![Change::DeleteQueue { queue, if_empty: true, if_unused: false }],
+        Request::DeleteIfUnused => vec![Change::DeleteQueue { queue, if_empty: false, if_unused: true }],
+        Request::Purge => vec![Change::Purge { queue }],
+        Request::Bind => each_binding(|exchange, queue, number| Change::Bind { exchange, queue, number }),
+        Request::Unbind => each_binding(|exchange, queue, number| Change::Unbind { exchange, queue, number }),
+        Request::DeleteExchange => vec![Change::DeleteExchange { exchange: exchange_id(index()) }],
+        Request::DeclareExchange => exchange_with_bindings(scenario, index(), None).collect(),
     }
 }
 

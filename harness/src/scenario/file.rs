@@ -364,6 +364,15 @@ pub(super) struct ConsumersTable {
     pub(super) forward: Field<String>,
     /// How often they cancel their consumer and consume again: a duration or a range. Default: never.
     pub(super) cancel_every: Field<DurationRangeText>,
+    /// What they do then with the messages that they hold: `finish` them, or give them all back by one `nack` or by
+    /// `recover`. Default finish.
+    pub(super) on_cancel: Field<Name<names::OnCancelName>>,
+    /// Whether they work on all that they hold at once, so that acks come out of order. Default false.
+    pub(super) any_order: Field<bool>,
+    /// Whether they reject with `basic.nack` in place of `basic.reject`. Default false.
+    pub(super) reject_by_nack: Field<bool>,
+    /// Whether each settle is a transaction; its opposite is rolled back before it. Default false.
+    pub(super) transactions: Field<bool>,
     /// How often they end their connection and come again: a duration or a range. Default: never.
     pub(super) leave_every: Field<DurationRangeText>,
     /// How they do so: `close` in order, with acks under way, `vanish` without a word, or `either`. Default close.
@@ -475,6 +484,9 @@ pub(super) struct SwarmTable {
     pub(super) clients: Field<bool>,
     /// Whether some seeds begin the cluster with fewer nodes, which then grows. Default false; true with `--swarm`.
     pub(super) growth: Field<bool>,
+    /// Whether each seed draws further queues with their clients, the settings that the file leaves out, and faults in
+    /// sequences that build on each other. Default false.
+    pub(super) combinations: Field<bool>,
 }
 
 /// What a run must show to pass.

@@ -3,11 +3,107 @@
 use std::{fmt::Write, time::Duration};
 
 use super::{
-    AckMode, Habits, Leave, Scenario, Spread,
+    AckMode, Scenario, Spread,
     check::{Checker, named},
     file::ConsumersTable,
+    trigger::span,
     values::{DurationRangeText, Field},
 };
+
+/// What consumers do besides taking messages and settling them one by one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Habits {
+    /// So many deliveries are acked at once (`multiple`); 1 acks each by itself.
+    pub ack_every: u32,
+    /// Index into [`Scenario::queues`]: what is received is published there, on the same channel, and acked once that
+    /// is confirmed.
+    pub forward: Option<usize>,
+    /// They cancel their consumer so often, and consume again.
+    pub cancel_every: Option<Spread<Duration>>,
+    /// They end their connection so often, and come again.
+    pub leave_every: Option<Spread<Duration>>,
+    pub leave: Leave,
+    /// Their `x-priority`.
+    pub priority: i32,
+    /// They work on all that they hold at once, and settle each delivery when it is done.
+    pub any_order: bool,
+    /// They reject with `basic.nack`.
+    pub nacks: bool,
+    /// Each settle is a transaction.
+    pub transactions: bool,
+    pub on_cancel: OnCancel,
+}
+
+impl Default for Habits {
+    fn default() -> Self {
+        Self {
+            ack_every: 1,
+            forward: None,
+            cancel_every: None,
+            leave_every: None,
+            leave: Leave::Close,
+            priority: 0,
+            any_order: false,
+            nacks: false,
+            transactions: false,
+            on_cancel: OnCancel::Finish,
+        }
+    }
+}
+
+/// How a client ends its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leave {
+    /// In order, right behind an ack of all that it has.
+    Close,
+    /// Without a word, as if its cable were pulled.
+    Vanish,
+    /// Now like this, now like that.
+    Either,
+}
+
+impl Leave {
+    pub const ALL: [Self; 3] = [Self::Close, Self::Vanish, Self::Either];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Close => "close",
+            Self::Vanish => "vanish",
+            Self::Either => "either",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|leave| leave.name() == name)
+    }
+}
+
+/// What a client does with the messages that it holds when it has cancelled its consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnCancel {
+    /// It goes on working on them.
+    Finish,
+    /// One `basic.nack` with `multiple` gives them back.
+    Nack,
+    /// `basic.recover` does.
+    Recover,
+}
+
+impl OnCancel {
+    pub const ALL: [Self; 3] = [Self::Finish, Self::Nack, Self::Recover];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Finish => "finish",
+            Self::Nack => "nack",
+            Self::Recover => "recover",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|way| way.name() == name)
+    }
+}
 
 impl Checker<'_> {
     pub(super) fn habits(&mut self, table: &ConsumersTable, ack: AckMode, queues: &[&str]) -> Habits {
@@ -28,13 +124,42 @@ impl Checker<'_> {
             let help = "add `leave-every = \"5s\"`, or leave `leave` out".to_owned();
             self.problems.add(&at.span, "these clients never leave", "how often?", Some(help));
         }
-        Habits {
+        let habits = Habits {
+            any_order: table.any_order.or(false),
+            nacks: table.reject_by_nack.or(false),
+            transactions: table.transactions.or(false),
+            on_cancel: named(&table.on_cancel, OnCancel::from_name).unwrap_or(OnCancel::Finish),
             ack_every,
             priority: table.priority.or(0),
             forward,
             cancel_every: self.every(&table.cancel_every),
             leave_every: self.every(&table.leave_every),
             leave: named(&table.leave, Leave::from_name).unwrap_or(Leave::Close),
+        };
+        self.go_together(table, &habits, ack);
+        habits
+    }
+
+    /// Reports ways to settle that another key leaves no room for.
+    fn go_together(&mut self, table: &ConsumersTable, habits: &Habits, ack: AckMode) {
+        let (auto, forwards) = ((ack == AckMode::Auto, "ack = \"auto\""), (habits.forward.is_some(), "forward"));
+        let gives_back = span(&table.on_cancel).filter(|_| habits.on_cancel != OnCancel::Finish);
+        let recovers = habits.on_cancel == OnCancel::Recover;
+        let clashes = [
+            ("any-order", span(&table.any_order).filter(|_| habits.any_order), (habits.ack_every > 1, "ack-every")),
+            ("transactions", span(&table.transactions).filter(|_| habits.transactions), (recovers, "recover")),
+            ("on-cancel", gives_back, (recovers && !table.also.is_empty(), "also")),
+        ];
+        for (key, span, own) in clashes {
+            let (Some(span), Some((_, other))) = (span, [auto, forwards, own].into_iter().find(|(is, _)| *is)) else {
+                continue;
+            };
+            let help = Some("leave one of the two out".to_owned());
+            self.problems.add(span, format!("`{key}` does not go with `{other}`"), "the same clients have both", help);
+        }
+        if let (Some(span), None) = (gives_back, habits.cancel_every) {
+            let help = "add `cancel-every = \"5s\"`, or leave `on-cancel` out".to_owned();
+            self.problems.add(span, "these clients never cancel", "how often?", Some(help));
         }
     }
 
@@ -65,7 +190,15 @@ impl Checker<'_> {
 
 impl Scenario {
     pub(super) fn write_habits(&self, out: &mut String, habits: &Habits) {
-        let Habits { ack_every, forward, cancel_every, leave_every, leave, priority } = habits;
+        let Habits { ack_every, forward, cancel_every, leave_every, leave, priority, .. } = habits;
+        let flags =
+            [("any-order", habits.any_order), ("reject-by-nack", habits.nacks), ("transactions", habits.transactions)];
+        for (key, _) in flags.into_iter().filter(|(_, is)| *is) {
+            let _ = writeln!(out, "{key} = true");
+        }
+        if habits.on_cancel != OnCancel::Finish {
+            let _ = writeln!(out, "on-cancel = {}", super::write::quoted(habits.on_cancel.name()));
+        }
         if *priority != 0 {
             let _ = writeln!(out, "priority = {priority}");
         }

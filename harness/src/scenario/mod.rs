@@ -43,10 +43,11 @@ pub(crate) use check::line_of;
 pub(crate) use definitions::{parse_written_out, scenario_for, written_out};
 pub use draw::{DrawnStep, DrawnTarget, resolve};
 pub use expect::{Comparison, Expect, Limit, Metric, Quantile, Sometimes, Threshold};
+pub use habits::{Habits, Leave, OnCancel};
 pub use model::{
     AckMode, Admins, BACKLOG, BOUNDLESS, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DiskSpeed,
-    Getters, Habits, Leave, Lockers, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Request, Run,
-    SECTOR, SPARES_MAX, Scenario, Seeds, Spread, Step, Take,
+    Getters, Lockers, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Request, Run, SECTOR, SPARES_MAX,
+    Scenario, Seeds, Spread, Step, Take,
 };
 pub use problem::{Problem, is_no_scenario};
 pub(crate) use problem::{Problems, suggestion};

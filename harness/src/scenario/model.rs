@@ -6,7 +6,7 @@ use std::{ops::Range, time::Duration};
 
 use warren::platform::{NodeId, Sabotage};
 
-use super::{Action, Exchange, Expect, Repeat, Repro, Routing, Swarm, Target, Trigger};
+use super::{Action, Exchange, Expect, Habits, Repeat, Repro, Routing, Swarm, Target, Trigger};
 use crate::history::QueueRules;
 
 /// A scenario, ready to be run with any seed.
@@ -314,56 +314,6 @@ pub struct Consumers {
     pub node: Placement,
 }
 
-/// What consumers do besides taking messages and settling them one by one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Habits {
-    /// So many deliveries are acked at once (`multiple`); 1 acks each by itself.
-    pub ack_every: u32,
-    /// Index into [`Scenario::queues`]: what is received is published there, on the same channel, and acked once that
-    /// is confirmed.
-    pub forward: Option<usize>,
-    /// They cancel their consumer so often, and consume again.
-    pub cancel_every: Option<Spread<Duration>>,
-    /// They end their connection so often, and come again.
-    pub leave_every: Option<Spread<Duration>>,
-    pub leave: Leave,
-    /// Their `x-priority`.
-    pub priority: i32,
-}
-
-impl Default for Habits {
-    fn default() -> Self {
-        Self { ack_every: 1, forward: None, cancel_every: None, leave_every: None, leave: Leave::Close, priority: 0 }
-    }
-}
-
-/// How a client ends its connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Leave {
-    /// In order, right behind an ack of all that it has.
-    Close,
-    /// Without a word, as if its cable were pulled.
-    Vanish,
-    /// Now like this, now like that.
-    Either,
-}
-
-impl Leave {
-    pub const ALL: [Self; 3] = [Self::Close, Self::Vanish, Self::Either];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Close => "close",
-            Self::Vanish => "vanish",
-            Self::Either => "either",
-        }
-    }
-
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|leave| leave.name() == name)
-    }
-}
-
 /// A group of equal clients that poll with `basic.get`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Getters {
@@ -409,11 +359,23 @@ pub enum Request {
     Purge,
     Bind,
     Unbind,
+    DeleteExchange,
+    /// With all bindings that it had at the start.
+    DeclareExchange,
 }
 
 impl Request {
-    pub const ALL: [Self; 7] =
-        [Self::Declare, Self::Delete, Self::DeleteIfEmpty, Self::DeleteIfUnused, Self::Purge, Self::Bind, Self::Unbind];
+    pub const ALL: [Self; 9] = [
+        Self::Declare,
+        Self::Delete,
+        Self::DeleteIfEmpty,
+        Self::DeleteIfUnused,
+        Self::Purge,
+        Self::Bind,
+        Self::Unbind,
+        Self::DeleteExchange,
+        Self::DeclareExchange,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -424,6 +386,8 @@ impl Request {
             Self::Purge => "purge",
             Self::Bind => "bind",
             Self::Unbind => "unbind",
+            Self::DeleteExchange => "delete-exchange",
+            Self::DeclareExchange => "declare-exchange",
         }
     }
 
@@ -436,9 +400,9 @@ impl Request {
         matches!(self, Self::Delete | Self::DeleteIfEmpty | Self::DeleteIfUnused)
     }
 
-    /// Whether it is about a binding.
+    /// Whether it is about bindings.
     pub fn binds(self) -> bool {
-        matches!(self, Self::Bind | Self::Unbind)
+        matches!(self, Self::Bind | Self::Unbind | Self::DeleteExchange | Self::DeclareExchange)
     }
 }
 

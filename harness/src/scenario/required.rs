@@ -66,6 +66,8 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
                     && used.contains(&group.queue)
                     && !scenario.queues[group.queue].rules.single_active
             }),
+            // It is judged wherever something is removed, but what the admins ask for may all be refused.
+            Invariant::ChangeApplied => false,
             Invariant::TemporaryQueue => !scenario.subscribers.is_empty(),
             Invariant::ReplicaAgreement | Invariant::LogMatching => replicas,
             Invariant::Durability => restarts,

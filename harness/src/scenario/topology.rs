@@ -205,6 +205,13 @@ impl Checker<'_> {
     pub(super) fn left_alone(&mut self, tables: &[At<AdminsTable>], scenario: &Scenario) {
         for (At { value: table, .. }, group) in tables.iter().zip(&scenario.admins) {
             let (Field(Some(at)), Some(exchange)) = (&table.exchange, group.exchange) else { continue };
+            let Exchange { name, delayed, .. } = &scenario.exchanges[exchange];
+            if group.requests.contains(&Request::DeleteExchange) && (*delayed || name.starts_with("amq.")) {
+                let label =
+                    if *delayed { "what it keeps for later would go with it" } else { "it is the broker's own" };
+                let help = "let admins delete another exchange".to_owned();
+                self.problems.add(&at.span, format!("`{name}` cannot be deleted"), label, Some(help));
+            }
             let on = scenario.exchanges[exchange].bindings.iter().any(|binding| binding.way != Way::Straight);
             if group.requests.iter().any(|request| request.binds()) && (on || scenario.is_sent_to(exchange)) {
                 let message = format!("`{}` is on the way between other exchanges or queues", at.value);

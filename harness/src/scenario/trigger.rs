@@ -309,7 +309,7 @@ impl Steps<'_> {
     }
 }
 
-fn span<T>(field: &Field<T>) -> Option<&Range<usize>> {
+pub(super) fn span<T>(field: &Field<T>) -> Option<&Range<usize>> {
     field.0.as_ref().map(|at| &at.span)
 }
 

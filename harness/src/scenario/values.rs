@@ -223,7 +223,7 @@ pub(crate) mod names {
     use warren::platform::Sabotage;
 
     use super::{
-        super::{ChannelEnd, ClientKind, ExchangeKind, Leave, PANIC, QueueKind, Request, SwarmKind},
+        super::{ChannelEnd, ClientKind, ExchangeKind, Leave, OnCancel, PANIC, QueueKind, Request, SwarmKind},
         Invariant, Names, Sometimes,
     };
     use crate::history::temporary;
@@ -252,6 +252,7 @@ pub(crate) mod names {
         ExchangeTypeName, "exchange type", ExchangeKind::ALL.into_iter().map(ExchangeKind::name).collect();
         MatchName, "way to match headers", vec!["all", "any"];
         LeaveName, "way to leave", Leave::ALL.into_iter().map(Leave::name).collect();
+        OnCancelName, "thing to do", OnCancel::ALL.into_iter().map(OnCancel::name).collect();
         RequestName, "request", Request::ALL.into_iter().map(Request::name).collect();
         AckName, "ack mode", vec!["manual", "auto"];
         TakeName, "way to take a lock", vec!["get", "consume"];

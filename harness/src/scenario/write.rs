@@ -441,7 +441,8 @@ mod tests {
         for (name, scenario) in shipped {
             let text = scenario.to_toml();
             let again = Scenario::parse(&name, &text).unwrap_or_else(|problems| panic!("{text}\n{problems:?}"));
-            assert_eq!(placeless(again), placeless(scenario), "{name}");
+            // Only what has been drawn is written.
+            assert_eq!(placeless(again), placeless(Scenario { swarm: None, ..scenario }), "{name}");
         }
     }
 

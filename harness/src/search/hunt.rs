@@ -6,6 +6,8 @@ use ferret_reports::{RunRecord, Verdict};
 use serde::Serialize;
 use warren::platform::Sabotage;
 
+use crate::scenario::Scenario;
+
 /// The catcher of a bug that lets two runs of one seed differ: a second run.
 pub const DETERMINISM: &str = "determinism";
 
@@ -17,6 +19,19 @@ pub fn needs_two_runs(bug: Sabotage) -> bool {
 /// Whether the bug shows only in a cluster that begins with an older Warren.
 pub fn needs_an_upgrade(bug: Sabotage) -> bool {
     bug == Sabotage::NewTooSoon
+}
+
+/// The scenario that runs `seed`, from 1 on. They take turns. One that draws combinations is another scenario with
+/// each seed, so those have the even seeds to themselves.
+pub fn scenario_of(scenarios: &[Scenario], seed: u64) -> &Scenario {
+    let combines = |scenario: &&Scenario| scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations);
+    let (drawn, written): (Vec<&Scenario>, Vec<&Scenario>) = scenarios.iter().partition(combines);
+    let before = usize::try_from(seed - 1).unwrap_or(usize::MAX);
+    if drawn.is_empty() || written.is_empty() {
+        return &scenarios[before % scenarios.len()];
+    }
+    let those = if seed.is_multiple_of(2) { drawn } else { written };
+    those[before / 2 % those.len()]
 }
 
 /// How much may be spent on one bug.

@@ -86,6 +86,7 @@ impl Names {
             }
             Change::Purge { queue: of } => Request::Purge { queue: queue(of) },
             Change::DeclareExchange { exchange: of, .. } => declare(of),
+            Change::DeleteExchange { exchange: of } => Request::DeleteExchange { exchange: exchange(of).name.clone() },
             Change::Bind { exchange, queue, number } => binding(exchange, queue, number, Request::Bind),
             Change::Unbind { exchange, queue, number } => binding(exchange, queue, number, Request::Unbind),
         }

@@ -1,8 +1,8 @@
 //! A consumer with manual acks and a prefetch: takes, works, settles.
 //!
-//! By habit it may ack several deliveries at once, publish what it receives to another queue on the same channel before
-//! it acks, cancel its consumer and consume again, and end its connection and come again: in order, right behind an ack
-//! of all that it has, or without a word.
+//! By habit it may ack several deliveries at once, out of order or in transactions, publish what it receives to another
+//! queue on the same channel before it acks, cancel its consumer, give back what it holds and consume again, and end
+//! its connection and come again: in order, right behind an ack of all that it has, or without a word.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     history::{ChannelId, EventKind, MessageId, PublishOutcome, QueueId, Settle},
-    scenario::{Habits, Leave, Spread},
+    scenario::{Habits, Leave, OnCancel, Spread},
 };
 
 /// Deliveries that are to be acked together wait at most so long for each other.
@@ -110,11 +110,12 @@ struct Consumer<P: Platform> {
     floor: Rc<Floor>,
     channel: ChannelId,
     chance: Pcg64,
-    /// Work ends in the order in which it began, as in a single-threaded consumer.
+    /// In the order in which it ends.
     work: VecDeque<(Duration, u64, Settle)>,
     /// Deliveries that are done and not yet acked: how many, the last one's tag, and since when the first one waits.
     done: Option<(u32, u64, Duration)>,
-    tag_last: u64,
+    /// The tags of settles whose commit is not answered yet.
+    committing: VecDeque<u64>,
     /// What was published and has no outcome yet, and the delivery that each was made of.
     published: Outstanding,
     made_of: BTreeMap<u64, u64>,
@@ -138,7 +139,7 @@ impl<P: Platform> Consumer<P> {
             chance,
             work: VecDeque::new(),
             done: None,
-            tag_last: 0,
+            committing: VecDeque::new(),
             published: Outstanding::new(floor),
             made_of: BTreeMap::new(),
             state: State::Consuming,
@@ -182,7 +183,6 @@ impl<P: Platform> Consumer<P> {
                         let (queue, delivery) = (self.queue_of(incoming.consumer), delivery(&incoming));
                         floor.recorder.record(EventKind::Deliver { channel, queue, delivery });
                         floor.note_letter(channel, &incoming);
-                        self.tag_last = incoming.tag;
                         match &plan.forward {
                             Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
                             None if !plan.no_ack => self.work_on(&incoming, delivery.message, now),
@@ -197,7 +197,15 @@ impl<P: Platform> Consumer<P> {
                     LinkEvent::Cancelled(consumer) => {
                         floor.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
                         if consumer == 0 {
+                            if self.state == State::Cancelling {
+                                self.give_back(link);
+                            }
                             self.state = State::Resting(platform.now() + CANCELLED_PAUSE);
+                        }
+                    }
+                    LinkEvent::Committed => {
+                        if let Some(tag) = self.committing.pop_front() {
+                            floor.recorder.record(EventKind::SettleCommitted { channel, tag });
                         }
                     }
                     LinkEvent::Closed(reason) => return reason,
@@ -258,14 +266,17 @@ impl<P: Platform> Consumer<P> {
             Settle::Reject { requeue: true }
         } else if back {
             Settle::Nack { requeue: true, multiple: false }
+        } else if refused && self.plan.habits.nacks {
+            Settle::Nack { requeue: false, multiple: false }
         } else if refused {
             Settle::Reject { requeue: false }
         } else {
             Settle::Ack { multiple: false }
         };
         let after = self.plan.work.draw(&mut self.chance);
-        let until = self.work.back().map_or(now + after, |(last, ..)| (now + after).max(*last));
-        self.work.push_back((until, incoming.tag, settle));
+        let before = self.work.back().filter(|_| !self.plan.habits.any_order);
+        let until = before.map_or(now + after, |(last, ..)| (now + after).max(*last));
+        self.work.insert(self.work.partition_point(|(other, ..)| *other <= until), (until, incoming.tag, settle));
     }
 
     fn settle_what_is_due(&mut self, link: &mut Link, now: Duration) {
@@ -295,7 +306,24 @@ impl<P: Platform> Consumer<P> {
         }
     }
 
-    fn settle(&self, link: &mut Link, tag: u64, settle: Settle) {
+    /// What it does with its work when its consumer has ended: nothing more can be on its way then.
+    fn give_back(&mut self, link: &mut Link) {
+        let how = self.plan.habits.on_cancel;
+        let Some(tag) = self.work.iter().map(|(_, tag, _)| *tag).max().filter(|_| how != OnCancel::Finish) else {
+            return;
+        };
+        self.ack_done(link);
+        self.work.clear();
+        let all = Settle::Nack { requeue: true, multiple: true };
+        if how == OnCancel::Nack {
+            return self.settle(link, tag, all);
+        }
+        self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle: all });
+        link.recover();
+    }
+
+    fn settle(&mut self, link: &mut Link, tag: u64, settle: Settle) {
+        self.committing.extend(self.plan.habits.transactions.then_some(tag));
         self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle });
         link.settle(tag, settle);
     }
@@ -350,9 +378,9 @@ impl<P: Platform> Consumer<P> {
             unplug();
             return "its cable was pulled".into();
         }
-        let holds = !mem::take(&mut self.work).is_empty() || self.done.take().is_some();
-        if holds {
-            self.settle(link, self.tag_last, Settle::Ack { multiple: true });
+        let held = mem::take(&mut self.work).into_iter().map(|(_, tag, _)| tag).max();
+        if let Some(tag) = held.or(self.done.take().map(|(_, tag, _)| tag)) {
+            self.settle(link, tag, Settle::Ack { multiple: true });
         }
         if link.close().await {
             self.floor.recorder.record(EventKind::ClosedInOrder { channel: self.channel });

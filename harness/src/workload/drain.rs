@@ -62,6 +62,7 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, floor: Rc<Floor>) {
         troubles.clear();
         rounds += 1;
         floor.recorder.record(EventKind::DrainBegan);
+        let unseen = floor.recorder.confirmed_unseen();
         for role in &plan.roles {
             for hop in 0..(plan.nodes)() {
                 let (node, address) = (role.choose)(hop);
@@ -71,6 +72,10 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, floor: Rc<Floor>) {
             }
         }
         let all_seen = floor.recorder.confirmed_unseen() == 0 && (rounds > 1 || !plan.twice);
+        // A full queue takes dead letters and delayed messages a few at a time, and is empty in between.
+        if !all_seen && last_round && floor.recorder.confirmed_unseen() < unseen {
+            troubles.push("messages still came in the last round".to_owned());
+        }
         if troubles.is_empty() && (all_seen || last_round) {
             break true;
         }

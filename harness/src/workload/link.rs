@@ -28,7 +28,8 @@ pub struct LinkSetup {
     pub tells_attached: bool,
     /// `confirm.select`.
     pub confirms: bool,
-    /// In its place `tx.select`: the commit of a publish is its confirm. For the native client only.
+    /// In its place `tx.select`: the commit of a publish is its confirm, and each settle is committed by itself. For
+    /// the native client only.
     pub transactions: bool,
     /// `basic.qos`; 0 is unlimited.
     pub prefetch: u16,
@@ -79,6 +80,8 @@ pub enum LinkEvent {
     Consuming(usize),
     /// It is no more; it was sent nothing else.
     Cancelled(usize),
+    /// The oldest transaction with a settle that was open is committed.
+    Committed,
     /// A change that was asked for is done.
     Changed,
     /// The queue of [`NativeLink::declare`] is there, with this name.
@@ -173,6 +176,17 @@ impl Link {
         match self {
             Self::Native(link) => link.settle(tag, settle),
             Self::Lapin(link) => link.settle(tag, settle),
+        }
+    }
+
+    /// Gives back all that the channel holds (`basic.recover`).
+    ///
+    /// # Panics
+    /// For lapin: whoever does so uses the native client.
+    pub fn recover(&mut self) {
+        match self {
+            Self::Native(link) => link.recover(),
+            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod chaos;
 mod cli;
+mod combinations;
 mod demo;
 mod determinism;
 mod disk;

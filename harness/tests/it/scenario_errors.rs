@@ -137,6 +137,8 @@ mistakes! {
         "[timeline]" => "[swarm]\nfaults = [\"bit-rot\"]\n[timeline]";
     a_swarm_that_can_draw_nothing_of_small_queues_is_refused:
         "name = \"orders\"" => "name = \"orders\"\ngroup-size = 1\n[swarm]\nfaults = [\"wipe\"]";
+    a_key_that_combinations_would_ignore_is_refused:
+        "[timeline]" => "[swarm]\ncombinations = true\nintensity = 60\n[timeline]";
     a_swarm_without_faults_is_refused: "[timeline]" => "[swarm]\nfaults = [\"kill\"]\nwithout = [\"kill\"]\n[timeline]";
     a_mistake_of_syntax_has_its_place: "name = \"sample\"" => "name = \"sample";
 }

@@ -16,7 +16,7 @@ use ferret_reports::Verdict;
 use super::play::{Play, parse, run};
 
 /// Every scenario in the tree.
-fn tree() -> Vec<Scenario> {
+pub(super) fn tree() -> Vec<Scenario> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let mut scenarios = Vec::new();
     for folder in fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()).filter(|path| path.is_dir()) {
@@ -30,22 +30,26 @@ fn tree() -> Vec<Scenario> {
     scenarios
 }
 
+pub(super) fn combines(scenario: &Scenario) -> bool {
+    scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations)
+}
+
 fn swarmed(mut scenario: Scenario, seed: u64) -> Scenario {
     scenario.let_swarm();
     scenario.drawn_by_swarm(seed)
 }
 
-fn kinds(scenario: &Scenario) -> BTreeSet<&'static str> {
+pub(super) fn kinds(scenario: &Scenario) -> BTreeSet<&'static str> {
     scenario.steps.iter().map(|step| step.action.kind()).collect()
 }
 
-fn with_swarm(swarm: &str, steps: &'static str) -> String {
+pub(super) fn with_swarm(swarm: &str, steps: &'static str) -> String {
     Play::of(steps).text().replace("[timeline]", &format!("[swarm]\n{swarm}\n[timeline]"))
 }
 
 #[test]
 fn every_scenario_of_the_tree_can_be_swarmed_with_steps_that_a_file_can_hold() {
-    for scenario in tree() {
+    for scenario in tree().into_iter().filter(|scenario| !combines(scenario)) {
         for seed in 0..12 {
             let drawn = swarmed(scenario.clone(), seed);
             let concrete = Scenario::parse("drawn.toml", &drawn.text).expect("what is drawn is valid");
@@ -219,7 +223,7 @@ fn what_is_drawn_runs_again_without_the_swarm() {
     runs_again(&scenario, (0..50).find(replaces).expect("some seed replaces a member"));
 }
 
-fn runs_again(scenario: &Scenario, seed: u64) {
+pub(super) fn runs_again(scenario: &Scenario, seed: u64) {
     let swarmed = run(scenario, seed);
     assert!(swarmed.record.replay.ends_with(&format!("--swarm --seed {seed}")), "{}", swarmed.record.replay);
     let text = &swarmed.record.scenario.text;
@@ -381,7 +385,7 @@ fn where_every_message_may_be_delayed_nobody_asks_for_their_order() {
 #[test]
 fn whoever_declares_a_queue_anew_binds_it_to_the_drawn_exchange() {
     let (mut own, mut drawn) = (0, 0);
-    for scenario in tree().into_iter().filter(|scenario| scenario.exchanges.is_empty()) {
+    for scenario in tree().into_iter().filter(|scenario| scenario.exchanges.is_empty() && !combines(scenario)) {
         let own_admins = scenario.admins.len();
         for seed in 0..30 {
             let scenario = swarmed(scenario.clone(), seed);

@@ -48,6 +48,9 @@ impl QueueState {
             && let Some((number, item)) = self.messages.take_ready()
         {
             self.give_up(number, item, Reason::Length, effects);
+            if self.has(Sabotage::SurplusStays) {
+                return;
+            }
         }
     }
 

@@ -1,7 +1,10 @@
 //! Bindings: where each leads, and what goes with what it was bound to.
 
 use super::{Kind, MetaState, hash_of, refuse_default_exchange};
-use crate::routing::{Binding, Destination, Exchange, MetaOutcome, Refusal, headers};
+use crate::{
+    platform::Sabotage,
+    routing::{Binding, Destination, Exchange, MetaOutcome, Refusal, headers},
+};
 
 impl MetaState {
     pub(super) fn bind(&mut self, exchange: &str, binding: &Binding) -> Result<MetaOutcome, Refusal> {
@@ -36,6 +39,8 @@ impl MetaState {
         if source.bind(binding) {
             self.hash = self.hash.wrapping_add(hash_of(&(Kind::Binding, exchange, binding)));
             self.bound.entry(binding.to.clone()).or_default().insert(exchange.to_owned());
+        } else if self.planted == Some(Sabotage::BoundTwice) {
+            source.add_to_index(binding);
         }
     }
 
@@ -57,7 +62,7 @@ impl MetaState {
 
     pub(super) fn remove_bindings_to(&mut self, to: &Destination) {
         for exchange in self.bound.remove(to).unwrap_or_default() {
-            let planted = self.planted;
+            let planted = self.planted == Some(Sabotage::UnbindsNeighbours);
             let bindings_of = |exchange: &Exchange| match planted {
                 true => exchange.bindings_like_those_to(to),
                 false => exchange.bindings_to(to),

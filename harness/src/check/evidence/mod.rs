@@ -10,3 +10,4 @@ pub(crate) mod tape;
 pub(crate) mod topology;
 pub(crate) mod unseen;
 pub(crate) mod verdict;
+mod windows;

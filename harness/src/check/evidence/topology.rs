@@ -5,7 +5,7 @@
 //! was refused takes none; one that was never answered may take effect at any moment from its sending on. So:
 //! - A queue is *certainly there* from the answer to a `queue.declare` until the sending of the next `queue.delete`
 //!   that may come after that declaration, which is any that was answered after the declaration was sent. A binding
-//!   likewise, with `queue.bind` and `queue.unbind`; it goes with its queue, too.
+//!   likewise, with `queue.bind` and `queue.unbind`; it goes with its queue and with its exchange, too.
 //! - A confirmed message was *certainly put into* a queue if the way there was certainly there all the time from its
 //!   publish to its confirm; or if it was mandatory, did not come back, and could go nowhere else. Otherwise there is a
 //!   moment at which it may rightly have been confirmed and dropped.
@@ -32,6 +32,7 @@ use crate::{
         ledger::{Attempt, Ledger, Position},
         letters::End,
         verdict::Witness,
+        windows::{Turns, Window, around, is_within, windows},
     },
     history::{Change, ChangeOutcome, ClientId, EventKind, ExchangeId, History, Publishing, QueueId},
 };
@@ -40,17 +41,14 @@ use crate::{
 pub(crate) struct Asked {
     pub(crate) client: ClientId,
     pub(crate) change: Change,
-    sent: Position,
+    pub(crate) sent: Position,
     /// [`Position::MAX`]: never.
-    answered: Position,
-    outcome: ChangeOutcome,
+    pub(crate) answered: Position,
+    pub(crate) outcome: ChangeOutcome,
 }
 
 /// So many events show which messages are missing.
 const WITNESS_EVENTS: usize = 20;
-
-/// A time during which something was certainly there: from a position on, up to but without another one.
-type Window = (Position, Position);
 
 /// Something that took messages out of a queue, or may have.
 struct Removal {
@@ -80,11 +78,13 @@ pub(crate) struct Topology {
     queues: BTreeMap<QueueId, Vec<Window>>,
     /// By the exchange, the queue, and the binding's number there.
     bindings: BTreeMap<(ExchangeId, QueueId, u16), Vec<Window>>,
+    /// When they were certainly not there, after they had been removed.
+    unbound: BTreeMap<(ExchangeId, QueueId, u16), Vec<Window>>,
     publishing: BTreeMap<ClientId, Publishing>,
     removals: BTreeMap<QueueId, Removals>,
     /// When queues were declared, or may have been.
     declared: BTreeMap<QueueId, Vec<(Position, Position)>>,
-    /// When the first request to delete a queue was sent.
+    /// When the first request to delete a queue or an exchange was sent.
     first_delete: Option<Position>,
     /// Clients that asked for changes.
     admins: BTreeSet<ClientId>,
@@ -118,19 +118,21 @@ impl Topology {
     fn index(&mut self) {
         let mut queues: BTreeMap<QueueId, Turns> = BTreeMap::new();
         let mut bindings: BTreeMap<(ExchangeId, QueueId, u16), Turns> = BTreeMap::new();
+        let mut exchanges: BTreeMap<ExchangeId, Turns> = BTreeMap::new();
         self.admins = self.changes.iter().map(|asked| asked.client).collect();
-        let deletes = self.changes.iter().filter(|asked| matches!(asked.change, Change::DeleteQueue { .. }));
+        let deletes = self.changes.iter();
+        let deletes =
+            deletes.filter(|asked| matches!(asked.change, Change::DeleteQueue { .. } | Change::DeleteExchange { .. }));
         self.first_delete = deletes.map(|asked| asked.sent).min();
         for asked in self.changes.iter().filter(|asked| asked.outcome != ChangeOutcome::Refused) {
             let (turn, done) = ((asked.sent, asked.answered), asked.outcome == ChangeOutcome::Done);
             match asked.change {
                 Change::DeclareQueue { queue } => {
-                    let turns = queues.entry(queue).or_default();
-                    turns.makes.extend(done.then_some(turn));
+                    queues.entry(queue).or_default().makes.push((turn, done));
                     self.declared.entry(queue).or_default().push(turn);
                 }
                 Change::DeleteQueue { queue, if_empty, if_unused } => {
-                    queues.entry(queue).or_default().ends.push(turn);
+                    queues.entry(queue).or_default().ends.push((turn, done));
                     let (sent, answered) = turn;
                     let removal = Removal { sent, answered, deletes: true, if_empty, if_unused };
                     self.removals.entry(queue).or_default().all.push(removal);
@@ -146,19 +148,20 @@ impl Topology {
                     }
                 }
                 Change::Bind { exchange, queue, number } => {
-                    let turns = bindings.entry((exchange, queue, number)).or_default();
-                    turns.makes.extend(done.then_some(turn));
+                    bindings.entry((exchange, queue, number)).or_default().makes.push((turn, done));
                 }
                 Change::Unbind { exchange, queue, number } => {
-                    bindings.entry((exchange, queue, number)).or_default().ends.push(turn);
+                    bindings.entry((exchange, queue, number)).or_default().ends.push((turn, done));
                 }
+                Change::DeleteExchange { exchange } => exchanges.entry(exchange).or_default().ends.push((turn, done)),
             }
         }
-        for ((_, queue, _), turns) in &mut bindings {
-            turns.ends.extend(queues.get(queue).into_iter().flat_map(|queue| &queue.ends));
+        for ((exchange, queue, _), turns) in &mut bindings {
+            turns.ends.extend(queues.get(queue).into_iter().chain(exchanges.get(exchange)).flat_map(|of| &of.ends));
         }
-        self.queues = queues.into_iter().map(|(queue, turns)| (queue, turns.windows())).collect();
-        self.bindings = bindings.into_iter().map(|(binding, turns)| (binding, turns.windows())).collect();
+        self.queues = queues.iter().map(|(queue, turns)| (*queue, windows(&turns.makes, &turns.ends))).collect();
+        self.bindings = bindings.iter().map(|(of, turns)| (*of, windows(&turns.makes, &turns.ends))).collect();
+        self.unbound = bindings.iter().map(|(of, turns)| (*of, windows(&turns.ends, &turns.makes))).collect();
     }
 
     /// Whether anybody has asked for a change.
@@ -231,6 +234,27 @@ impl Topology {
         windows.is_some_and(|windows| is_within(windows, from, to))
     }
 
+    /// Whether the queue was certainly there, all the time from `from` to `to`.
+    pub(crate) fn has_queue(&self, queue: QueueId, from: Position, to: Position) -> bool {
+        self.queues.get(&queue).is_some_and(|windows| is_within(windows, from, to))
+    }
+
+    /// Since when all bindings that would take `attempt` to its queue were certainly gone, if they stayed so from its
+    /// publish until `to`.
+    pub(crate) fn unbound_since(&self, attempt: &Attempt, to: Position) -> Option<Position> {
+        let (exchange, queue) = (attempt.exchange?, attempt.queue);
+        let since = |number| around(self.unbound.get(&(exchange, queue, number))?, attempt.published, to);
+        let Some(taken_by) = self.taken_by(attempt.id.publisher) else { return since(0) };
+        let each = taken_by.iter().filter(|(of, _)| *of == queue).map(|(_, number)| since(*number));
+        each.collect::<Option<Vec<Position>>>()?.into_iter().max()
+    }
+
+    /// The changes that may have taken effect at `at`.
+    pub(crate) fn under_way(&self, at: Position) -> impl Iterator<Item = &Asked> {
+        let sent = self.changes.iter().take_while(move |asked| asked.sent < at);
+        sent.filter(move |asked| asked.answered > at && asked.outcome != ChangeOutcome::Refused)
+    }
+
     /// Whether what was published later to the same place, and confirmed at `later`, certainly went to all queues that
     /// `attempt` may have gone to.
     pub(crate) fn goes_as_far(&self, attempt: &Attempt, later: Position) -> bool {
@@ -243,45 +267,6 @@ impl Topology {
     /// When something that can take messages from the queue without anybody's seeing them was first sent.
     pub(crate) fn first_removal(&self, queue: QueueId) -> Option<Position> {
         self.removals.get(&queue)?.all.iter().map(|removal| removal.sent).min()
-    }
-}
-
-/// Whether something that was there in these windows was so all the time.
-fn is_within(windows: &[(Position, Position)], from: Position, to: Position) -> bool {
-    let before = windows.partition_point(|(begin, _)| *begin <= from);
-    before.checked_sub(1).is_some_and(|last| to < windows[last].1)
-}
-
-/// When something was made, and when it was ended, as far as it was or may have been.
-#[derive(Default)]
-struct Turns {
-    makes: Vec<(Position, Position)>,
-    ends: Vec<(Position, Position)>,
-}
-
-impl Turns {
-    /// When it was certainly there: apart from each other, in order.
-    fn windows(mut self) -> Vec<Window> {
-        // The earliest sending among all ends that were answered no earlier than this one.
-        self.ends.sort_unstable_by_key(|(_, answered)| *answered);
-        let mut earliest = Position::MAX;
-        for (sent, _) in self.ends.iter_mut().rev() {
-            earliest = earliest.min(*sent);
-            *sent = earliest;
-        }
-        let mut windows: Vec<Window> = Vec::new();
-        self.makes.sort_unstable_by_key(|(_, answered)| *answered);
-        for (sent, answered) in self.makes {
-            let after = self.ends.partition_point(|(_, ended)| *ended < sent);
-            let end = self.ends.get(after).map_or(Position::MAX, |(sent, _)| *sent);
-            // Ends only move on with later declarations, so windows that touch are one.
-            match windows.last_mut() {
-                _ if end <= answered => {}
-                Some(last) if answered < last.1 => last.1 = last.1.max(end),
-                _ => windows.push((answered, end)),
-            }
-        }
-        windows
     }
 }
 

@@ -194,6 +194,10 @@ impl Ledger<'_> {
             EventKind::ConsumerPriority { channel, priority } => {
                 (self.client(*channel), format!("consumes with priority {priority} on channel {}", channel.0))
             }
+            EventKind::SettleCommitted { channel, tag } => (
+                self.client(*channel),
+                format!("heard that its settle of tag {tag} on channel {} is committed", channel.0),
+            ),
             EventKind::Unowed { message } => (
                 self.client_index(message.publisher.0),
                 format!("cannot count on its queue to keep {}", self.message(*message)),
@@ -435,6 +439,7 @@ impl Ledger<'_> {
             Change::Bind { exchange, queue, .. } => {
                 format!("bind {} to {}", self.queue(queue), self.exchange(exchange))
             }
+            Change::DeleteExchange { exchange } => format!("delete {}", self.exchange(exchange)),
             Change::Unbind { exchange, queue, .. } => {
                 format!("unbind {} from {}", self.queue(queue), self.exchange(exchange))
             }

@@ -1,5 +1,6 @@
 //! Part of `liveness`: a client that neither acks a message nor gives it back keeps it only for a while
-//! (`consumer_timeout`). Then the broker closes its channel, and the message goes to another.
+//! (`consumer_timeout`). Then the broker closes its channel, and the message goes to another. A message that its queue
+//! has taken back already is kept from nobody.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +10,10 @@ use crate::{
     check::{
         evidence::{
             ledger::{Ledger, Position},
+            pairing,
             verdict::{Witness, seconds},
         },
-        queues::settles::words,
+        queues::settles::{ends, words},
     },
     history::{ChannelId, EventKind, nanos},
 };
@@ -72,7 +74,7 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     }
     let timeout = timeout(ledger);
     let patience = timeout + (timeout / 10).min(LOOK_MAX) + ARRIVAL_MAX;
-    let (mut checked, stalls) = (0, stalls(ledger));
+    let (mut checked, stalls, taken_back) = (0, stalls(ledger), taken_back(ledger));
     for (channel, kept) in Kept::of(ledger).0 {
         let Some(known) = ledger.channels.get(&channel) else { continue };
         // The broker may begin to count anew once it is left alone.
@@ -80,7 +82,7 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         let end = known.lost.map_or(ledger.end().0, |lost| ledger.time(lost).0);
         for (at, since, until) in kept {
             checked += 1;
-            let until = until.min(end);
+            let until = until.min(end).min(taken_back.get(&at).copied().unwrap_or(u64::MAX));
             let is_overdue = |since: u64| {
                 let due = since.saturating_add(patience);
                 let overlap = |(from, to): &(u64, u64)| until.min(*to).saturating_sub(since.max(*from));
@@ -100,6 +102,17 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         }
     }
     (checked, None)
+}
+
+/// When queues took messages back because they gave up the holder's node, in nanoseconds; by their receipts.
+fn taken_back(ledger: &Ledger<'_>) -> BTreeMap<Position, u64> {
+    let (pairs, ends) = (pairing::pair(ledger), ends(ledger));
+    let taken = ledger.sightings.iter().filter_map(|sighting| {
+        let given = pairs.get(&sighting.channel)?.sent.get(&sighting.delivery.tag)?;
+        let end = ends.get(given)?.filter(|end| end.revoked)?;
+        Some((sighting.received, ledger.time(end.at).0))
+    });
+    taken.collect()
 }
 
 /// From when until when each channel waited for a queue to attach or detach a consumer while some fault was under way,

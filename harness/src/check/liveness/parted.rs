@@ -15,12 +15,12 @@ use warren::platform::{NodeId, Observation};
 use crate::{
     check::{
         evidence::{
-            ledger::{Ledger, Position},
+            ledger::Ledger,
             verdict::{Witness, seconds},
         },
         liveness::kept::{Kept, may_be_kept},
     },
-    history::{ChannelId, EventKind, PublishOutcome},
+    history::{ChannelId, Event, EventKind, PublishOutcome},
 };
 
 /// How long a cause may take to show, in nanoseconds: two heartbeats of silence, and what the streams resend first.
@@ -57,6 +57,12 @@ const WITHOUT_LEADER: &str = "no leader within reach";
 
 /// What Warren says to the clients of a replica that is behind and cannot catch up yet.
 const BEHIND: &str = "no room to catch up";
+
+/// What Warren says to a get without acks whose answer is in entries that its node got a snapshot for.
+const ANSWER_MISSED: &str = "may have answered with a message";
+
+/// No fault explains this answer to a simulated client, which settles each of its tags once.
+const UNKNOWN_TAG: &str = "unknown delivery tag";
 
 /// How a broker refuses a publish in a transaction, where there is no `basic.nack`.
 const COMMIT_REFUSED: &str = "partial tx completion";
@@ -96,10 +102,15 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         if ledger.topology.explains(reason, channel.client, at) {
             continue;
         }
-        if reason.contains(BEHIND) && catches_up_later(ledger, channel.node, at) {
+        if reason.contains(BEHIND) && catches_up(&ledger.history.events[at..], channel.node) {
             continue;
         }
         let now = event.at.0;
+        let before = |time: u64| ledger.history.events.partition_point(|event| event.at.0 < time);
+        let around = || &ledger.history.events[before(now.saturating_sub(PATIENCE_MIN))..before(now + PATIENCE_MIN)];
+        if reason.contains(ANSWER_MISSED) && catches_up(around(), channel.node) {
+            continue;
+        }
         if may_be_kept(ledger) && kept.get_or_init(|| Kept::of(ledger)).explains(ledger, reason, *id, now) {
             continue;
         }
@@ -114,6 +125,14 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         }
         let from = asked.saturating_sub(LATE_MAX);
         let by_anybody = in_vain || reason.contains(WITHOUT_LEADER);
+        if reason.contains(UNKNOWN_TAG) && !ledger.groups.is_empty() {
+            let (client, when) = (ledger.client(*id), ledger.clock(at));
+            let sentence = format!(
+                "{client} lost channel {} to {} at {when} ({reason}), although it had settled only what it held",
+                id.0, channel.node
+            );
+            return (checked, Some(Witness { sentence, events: vec![at] }));
+        }
         let explained = match by_anybody {
             true => ledger.calm().disturbed(from, now),
             false => ledger.calm().harmed(channel.client, channel.node, from, now),
@@ -134,9 +153,9 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// Whether the node takes a snapshot in place of its state after `at`: then it was behind.
-fn catches_up_later(ledger: &Ledger<'_>, node: NodeId, at: Position) -> bool {
-    ledger.history.events[at..].iter().any(|event| {
+/// Whether the node takes a snapshot in place of its state among `events`: then it was behind.
+fn catches_up(events: &[Event], node: NodeId) -> bool {
+    events.iter().any(|event| {
         let EventKind::Observed { node: of, observation } = &event.kind else { return false };
         *of == node && matches!(observation, Observation::SnapshotInstalled { .. })
     })

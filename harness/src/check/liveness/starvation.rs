@@ -82,12 +82,15 @@ pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
         let in_turn = !ledger.rules_of(group).single_active;
         for fact in &tape.facts {
             mirror.take(fact, &priorities);
+            // Whoever is the active one has credit if all have.
             if let Observation::Applied { .. } = fact.what
-                && in_turn
+                && (in_turn || mirror.hungry.len() == mirror.consumers.len())
             {
                 mirrored.checked += 1;
                 if mirrored.starved.is_none() {
-                    mirrored.starved = mirror.starved(ledger, group, fact.at).or_else(|| mirror.unfair(ledger, group));
+                    mirrored.starved = mirror
+                        .starved(ledger, group, fact.at)
+                        .or_else(|| mirror.unfair(ledger, group).filter(|_| in_turn));
                 }
             }
         }

@@ -4,14 +4,18 @@
 //! return for what was never published or is answered already, a message that is both returned and delivered or that is
 //! returned by a queue that is there, and a publish that is passed over: a later one to the same queue is confirmed,
 //! the channel lives on, and nothing comes. (An unroutable message that is confirmed without a return looks like a lost
-//! one, and is found as that. Publishes that nothing overtakes are `liveness`'s matter.)
+//! one, and is found as that. Publishes that nothing overtakes are `liveness`'s matter.) For nacks, see
+//! [`super::refusals`].
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
 use crate::{
-    check::evidence::{
-        ledger::{Attempt, Drain, Ledger, Position},
-        verdict::{Judgement, Witness},
+    check::{
+        evidence::{
+            ledger::{Attempt, Drain, Ledger, Position},
+            verdict::{Judgement, Witness},
+        },
+        queues::refusals::refused_in_vain,
     },
     history::{EventKind, PublishOutcome, Stray},
 };
@@ -28,7 +32,8 @@ pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
         .or_else(|| returned(ledger))
         .or_else(|| unroutable(ledger))
         .or_else(|| misrouted(ledger))
-        .or_else(|| passed_over(ledger));
+        .or_else(|| passed_over(ledger))
+        .or_else(|| refused_in_vain(ledger));
     Judgement::unless(checked, UNIT, witness)
 }
 

@@ -1,5 +1,5 @@
-//! `ttl`: a message is handed out as long as it lives, and is given up no earlier than its time is over. `delay`: what
-//! an exchange was to keep for later comes no earlier than that.
+//! `ttl`: a message is handed out as long as it lives, and is given up no earlier than its time is over, nor much
+//! later. `delay`: what an exchange was to keep for later comes no earlier than that.
 //!
 //! A queue's time is that at which a leader writes to its log, however long the commit takes. The log does not say by
 //! which clock its leader went: so a second is left over, and what happened while anything was wrong is not judged; nor
@@ -25,6 +25,10 @@ const MS: u64 = 1_000_000;
 
 /// What is left over, in virtual nanoseconds: also for a commit, where clients say how late something came.
 const SLACK: u64 = 1_000_000_000;
+
+/// So long a message may stay in a queue at rest although its time is over, in virtual nanoseconds: the queue may be in
+/// the middle of an election.
+const OVERSTAY: u64 = 5_000_000_000;
 
 pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
@@ -109,7 +113,10 @@ fn replay(
 ) -> Option<Witness> {
     let written = written(ledger, group);
     let mut came: BTreeMap<u64, Position> = BTreeMap::new();
+    let mut back: BTreeMap<u64, u64> = BTreeMap::new();
     let mut last = 0;
+    // Behind a younger one of a higher priority, a message waits for that one's end.
+    let in_order = ledger.rules_of(group).priorities == 0;
     // Each entry ends with what says that it was applied.
     let is_end = |fact: &Fact<'_>| matches!(fact.what, Observation::Applied { .. });
     for facts in tape.facts.split_inclusive(is_end) {
@@ -125,6 +132,10 @@ fn replay(
                     last = last.max(up_to);
                     continue;
                 }
+                Observation::Requeued { message, .. } => {
+                    back.insert(message, now);
+                    continue;
+                }
                 Observation::Assigned { message, .. } => (message, false),
                 Observation::GivenUp { message, reason: Reason::Expired, .. } => (message, true),
                 _ => continue,
@@ -134,12 +145,21 @@ fn replay(
             let (began, ends) = (ledger.time(since).0, ledger.time(since).0.saturating_add(ttl));
             *checked += 1;
             let calm = |from: u64, to: u64| !ledger.calm().disturbed(from.saturating_sub(SLACK), to);
+            let overstayed = lives.most.filter(|_| in_order).is_some_and(|ttl| {
+                let due = began.saturating_add(ttl).max(back.get(&message).copied().unwrap_or(0));
+                now > ledger.calm().due(due, OVERSTAY)
+            });
             let wrong = match expired {
-                true => now.saturating_add(SLACK) < ends && calm(began, began),
+                true => overstayed || now.saturating_add(SLACK) < ends && calm(began, began),
                 false => now > ends.saturating_add(SLACK) && calm(ends, now),
             };
             if wrong {
-                let did = if expired { "given up as too old" } else { "handed out" };
+                let did = match (expired, overstayed) {
+                    (true, true) => "given up only",
+                    (true, false) => "given up as too old",
+                    (false, _) => "handed out",
+                };
+                let ttl = lives.most.filter(|_| overstayed).unwrap_or(ttl);
                 let sentence = format!(
                     "message {message} of {} came at {} and was {did} at {}, although messages live for {} there",
                     ledger.group(group),

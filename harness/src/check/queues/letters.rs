@@ -48,7 +48,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let deaths = deaths(ledger);
     let ((told, untrue), (refused, lost)) = (told_truly(ledger, &deaths), refused(ledger));
     let mut checked = told + refused;
-    if let Some(witness) = untrue.or(lost) {
+    if let Some(witness) = untrue.or(lost).or_else(|| buried_unsent(ledger, &deaths)) {
         return Judgement::violated(checked, UNIT, witness);
     }
     let numbered = ledger.numbered();
@@ -146,6 +146,38 @@ fn refused(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         }
     }
     (checked, None)
+}
+
+/// A dead letter that its queue let go of, although the next one was there all the time and took nothing meanwhile. The
+/// logs show that also where somebody may have emptied the next queue since.
+fn buried_unsent(ledger: &Ledger<'_>, deaths: &[Death]) -> Option<Witness> {
+    let tapes = &ledger.tape().queues;
+    if deaths.is_empty() || tapes.values().any(|tape| !tape.whole || tape.broken.is_some()) {
+        return None;
+    }
+    let mut arrivals: BTreeMap<String, BTreeSet<Position>> = BTreeMap::new();
+    for (group, tape) in tapes {
+        let came = tape.facts.iter().filter(|fact| matches!(fact.what, Observation::Enqueued { .. }));
+        arrivals.entry(ledger.group(*group)).or_default().extend(came.map(|fact| fact.at));
+    }
+    deaths.iter().filter(|death| !ledger.is_deleted(death.group)).find_map(|death| {
+        let (rules, buried) = (ledger.rules_of(death.group), death.buried?);
+        let to = rules.dead_letters.filter(|_| rules.letter_exchange.is_none() && !rules.by_policy)?;
+        let circles = reached_from(ledger.history, &[to]).contains(&to);
+        let came = arrivals.get(&ledger.queue(to)).is_some_and(|came| came.range(death.at..buried).next().is_some());
+        (!came && !circles && ledger.topology.has_queue(to, death.at, buried)).then(|| Witness {
+            sentence: format!(
+                "{} gave message {} up at {} and let go of it at {}; {}, where its dead letters go, was there all that \
+                 time and took nothing",
+                ledger.group(death.group),
+                death.number,
+                ledger.clock(death.at),
+                ledger.clock(buried),
+                ledger.queue(to)
+            ),
+            events: vec![death.at, buried],
+        })
+    })
 }
 
 /// Each once, in order of time.

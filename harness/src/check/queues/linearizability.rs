@@ -7,7 +7,7 @@
 //!   that channel ([`Sighting::dispatched_after`]) to its first receipt; if it was only ever seen redelivered, from
 //!   its publish: the first copy was lost on its way. The same holds if somebody had had no room for it before;
 //! - a confirmed message that was never seen may have been removed unseen at any time after something could remove
-//!   it; if nothing could, it was never removed;
+//!   it, as its own time to live can; if nothing could, it was never removed;
 //! - a confirmed message that was never seen, and for which no queue may have been there, is left out: it may never
 //!   have been added. A purge or a delete of the queue may remove messages unseen (see `topology`);
 //! - a get that was answered with "empty". A message counts as present only from the end of its publish to the start
@@ -107,7 +107,7 @@ impl Partition<'_> {
                 self.push(from.min(first.received), first.received, Operation::Remove(value));
             }
             None => {
-                if let Some(blind) = self.blind_from {
+                if let Some(blind) = attempt.ttl.map(|_| published).or(self.blind_from) {
                     self.push(published.max(blind), Position::MAX, Operation::Remove(value));
                 }
             }

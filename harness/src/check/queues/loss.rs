@@ -14,6 +14,7 @@ use crate::{
     check::{
         evidence::{
             ledger::{Attempt, Get, Ledger, Position},
+            letters::reached_from,
             topology::{Fate, fate, too_many},
             verdict::{Judgement, Witness, down},
         },
@@ -173,14 +174,27 @@ fn outlives(ledger: &Ledger<'_>, channel: ChannelId, attempt: &Attempt) -> bool 
     ledger.channels.get(&channel).is_none_or(|channel| channel.lost.is_none_or(|at| at > attempt.published))
 }
 
+/// The message's queue, and those that it may have gone on to without anybody's having seen it.
+fn whereabouts(ledger: &Ledger<'_>, attempt: &Attempt) -> Vec<QueueId> {
+    let rules = ledger.rules(attempt.queue);
+    let moves_on = rules.drop_unseen() || attempt.ttl.is_some() || attempt.delay.is_some() && rules.forwards_refused;
+    let mut queues = vec![attempt.queue];
+    if moves_on {
+        queues.extend(reached_from(ledger.history, &[attempt.queue]));
+    }
+    queues
+}
+
 /// Gets without acks that may have taken the message, and were never answered.
 fn gets_without_answer<'l>(ledger: &'l Ledger<'_>, attempt: &'l Attempt) -> impl Iterator<Item = &'l Get> {
-    let unanswered = |get: &&Get| get.no_ack && get.queue == attempt.queue && get.reply.is_none();
+    let queues = whereabouts(ledger, attempt);
+    let unanswered = move |get: &&Get| get.no_ack && get.reply.is_none() && queues.contains(&get.queue);
     ledger.gets.iter().filter(unanswered).filter(|get| outlives(ledger, get.channel, attempt))
 }
 
 fn may_be_acked_unseen(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
-    let consumes = |queue, channel| queue == attempt.queue && outlives(ledger, channel, attempt);
+    let queues = whereabouts(ledger, attempt);
+    let consumes = |queue, channel| queues.contains(&queue) && outlives(ledger, channel, attempt);
     ledger.subscriptions.iter().any(|s| s.no_ack && consumes(s.queue, s.channel))
         || ledger.history.events[attempt.published..]
             .iter()

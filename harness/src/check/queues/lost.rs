@@ -34,6 +34,7 @@ impl Invariant {
             Self::Delay => "a message came before its time",
             Self::Priority => "a message was served before one of a higher priority",
             Self::SingleActiveConsumer => "two consumers were active at once",
+            Self::ChangeApplied => "an unbind, a purge or a delete did not do what it should",
             Self::MaxLength => "a queue did not keep its length limit",
             Self::ConsumerPriority => "a consumer was served before one of a higher priority",
             Self::TemporaryQueue => "a temporary queue failed its subscriber",

@@ -1,6 +1,8 @@
 //! What clients are promised: each message, its order, its settles.
 
+pub(crate) mod changes;
 pub(crate) mod closing;
+pub(crate) mod commits;
 pub(crate) mod confirms;
 pub(crate) mod count;
 pub(crate) mod delivery;
@@ -17,6 +19,7 @@ pub(crate) mod order;
 pub(crate) mod ownership;
 pub(crate) mod prefetch;
 pub(crate) mod ranks;
+pub(crate) mod refusals;
 pub(crate) mod requeue;
 pub(crate) mod settles;
 pub(crate) mod temporary;

@@ -4,13 +4,13 @@
 //! so a correct broker is always below this count's limit. What the broker took back without the client's knowing (its
 //! node was given up as lost) counts until the client settles it, for the client holds it. Answers to gets do not
 //! count. Several consumers of one queue on one channel are judged by the sum of their limits, and all of a channel by
-//! the limit that they share, if there is one.
+//! the limit that they share, if there is one. A consumer whose cancel was answered gets nothing any more.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     check::evidence::{
-        ledger::{Ledger, Sighting},
+        ledger::{Ledger, Position, Sighting},
         verdict::{Judgement, Witness},
     },
     history::{ChannelId, EventKind, QueueId, Settle},
@@ -25,6 +25,8 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
     let mut shared: BTreeMap<ChannelId, u64> = BTreeMap::new();
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, usize>> = BTreeMap::new();
     let mut outstanding: BTreeMap<(ChannelId, QueueId), u64> = BTreeMap::new();
+    // Only of a simulation is it known that a channel has one consumer of a queue at most.
+    let mut cancelled: BTreeMap<(ChannelId, QueueId), Position> = BTreeMap::new();
     let mut checked = 0;
     let mut next = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
@@ -34,6 +36,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                 *highest = limit(prefetch).max(*highest);
             }
             EventKind::Subscribe { channel, queue, prefetch, no_ack } => {
+                cancelled.remove(&(channel, queue));
                 let entry = limits.entry((channel, queue)).or_insert(0);
                 *entry = entry.saturating_add(if no_ack { u64::MAX } else { limit(prefetch) });
                 if no_ack {
@@ -42,6 +45,9 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
             }
             EventKind::Deliver { channel, queue, delivery } => {
                 let sighting = advance(ledger, &mut next, at);
+                if let Some(&ended) = cancelled.get(&(channel, queue)).filter(|_| !ledger.groups.is_empty()) {
+                    return Judgement::violated(checked, UNIT, after_its_end(ledger, sighting, ended));
+                }
                 let own = limits.get(&(channel, queue)).copied().unwrap_or(u64::MAX);
                 let together = shared.get(&channel).copied().unwrap_or(u64::MAX);
                 if own.min(together) == u64::MAX || without_acks.contains(&(channel, queue)) {
@@ -87,6 +93,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
             }
             // What a cancelled consumer still holds is no concern of the next one's.
             EventKind::Unsubscribed { channel, queue } => {
+                cancelled.insert((channel, queue), at);
                 limits.remove(&(channel, queue));
                 outstanding.remove(&(channel, queue));
                 if let Some(tags) = held.get_mut(&channel) {
@@ -100,6 +107,19 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
         }
     }
     Judgement::holds(checked, UNIT)
+}
+
+fn after_its_end(ledger: &Ledger<'_>, sighting: usize, ended: Position) -> Witness {
+    let Sighting { channel, queue, received, .. } = ledger.sightings[sighting];
+    let sentence = format!(
+        "{} received a message of {} on channel {} at {}, although its consumer had ended at {}",
+        ledger.client(channel),
+        ledger.queue(queue),
+        channel.0,
+        ledger.clock(received),
+        ledger.clock(ended)
+    );
+    Witness { sentence, events: vec![ended, received] }
 }
 
 /// 0 is unlimited.

@@ -1,7 +1,7 @@
 //! `priority` and `single-active-consumer`: who is served first, as the queue's log tells.
 //!
-//! A message goes out only when no ready one has a higher priority. And where a queue was declared to serve one
-//! consumer at a time, that one is served until it is gone; then the next one may be.
+//! A message goes out only when no ready one has a higher priority, or is older and has the same. And where a queue was
+//! declared to serve one consumer at a time, that one is served until it is gone; then the next one may be.
 
 use std::{
     cmp::Reverse,
@@ -28,7 +28,8 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
         for fact in &tape.facts {
             let Some((message, rank)) = ready.take(fact) else { continue };
             checked += 1;
-            if let Some(&(Reverse(higher), other, since)) = ready.line.first().filter(|(first, ..)| first.0 > rank) {
+            let first = ready.line.first().filter(|(first, other, _)| (*first, *other) < (Reverse(rank), message));
+            if let Some(&(Reverse(higher), other, since)) = first {
                 let sentence = format!(
                     "{} handed out message {message}, of priority {rank}, at {}, although message {other}, of priority \
                      {higher}, was ready since {}",

@@ -6,7 +6,8 @@
 //! channel's node. A settle that its channel did not outlive proves nothing, unless the channel was closed in peace
 //! (see [`super::unheeded`]), nor does one whose message the queue had taken back before.
 //!
-//! What was acked before a client closed its connection in order is judged by itself (see [`super::closing`]).
+//! What was acked before a client closed its connection in order is judged by itself (see [`super::closing`]), and so
+//! is what it committed (see [`super::commits`]).
 //!
 //! Left out: channels that take without acks, and channels whose node does not tell which of its own they are (see
 //! `pairing`).
@@ -27,6 +28,7 @@ use crate::{
         },
         queues::{
             closing::forgotten_acks,
+            commits::committed_early,
             prefetch::take,
             unheeded::{put_back_after_goodbye, taken_from_the_living},
         },
@@ -59,7 +61,9 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
     let ends = ends(ledger);
     let (mut words, takes_without_acks) = words(ledger);
     let (mut checked, forgotten) = forgotten_acks(ledger, &words, &ends);
-    if let Some(witness) = forgotten {
+    let (commits, early) = committed_early(ledger, &ends);
+    checked += commits;
+    if let Some(witness) = forgotten.or(early) {
         return Judgement::violated(checked, UNIT, witness);
     }
     for (channel, paired) in pairing::pair_all(ledger) {

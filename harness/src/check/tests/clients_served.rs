@@ -120,6 +120,49 @@ fn a_node_may_send_clients_away_for_lack_of_room_only_if_it_is_behind() {
 }
 
 #[test]
+fn no_fault_makes_a_delivery_tag_unknown() {
+    let closed = |reason| end(consuming(&[]).hit(&[Victim::Node(N1)]).over().lost_by(CHANNEL, reason));
+    closed("406 - unknown delivery tag 3").rejected(Liveness, "settled only what it held");
+    closed("end of stream").accepted(Liveness);
+}
+
+#[test]
+fn a_commit_is_answered_once_its_settle_is_applied() {
+    let acked = || sent(consuming(&[&[enqueued(1), given(1)]]), 1, 1);
+    let applies = |story: Story| story.tell(N1, settled(1)).tell(N1, applied(3, 1, 3, 3));
+    let committed = EventKind::SettleCommitted { channel: CHANNEL, tag: 1 };
+    applies(acked()).event(committed.clone()).accepted(Invariant::SettleApplied);
+    applies(acked().event(committed)).rejected(Invariant::SettleApplied, "had not applied that yet");
+}
+
+#[test]
+fn a_consumer_that_has_ended_gets_nothing() {
+    let ended = || consuming(&[]).put(m(1)).event(EventKind::Unsubscribed { channel: CHANNEL, queue: ORDERS });
+    ended().fresh(CHANNEL, m(1)).rejected(Invariant::Prefetch, "its consumer had ended");
+    ended().subscribe(CHANNEL, 5).fresh(CHANNEL, m(1)).accepted(Invariant::Prefetch);
+}
+
+#[test]
+fn a_queue_for_one_active_consumer_serves_somebody_if_all_have_credit() {
+    let waiting = |prefetch| {
+        let other = Observation::ConsumerAttached { group: GROUP, owner: N2, channel: 8, consumer: 1, prefetch };
+        let mut story = consuming(&[&[other], &[enqueued(1)], &[Observation::QueueEnded { group: GROUP }]]);
+        story.history.rules = vec![crate::history::QueueRules { single_active: true, ..Default::default() }];
+        end(story.lost(CHANNEL))
+    };
+    waiting(Some(1)).rejected(Liveness, "yet it was not given it");
+    waiting(Some(0)).accepted(Liveness);
+}
+
+#[test]
+fn a_get_without_acks_may_lose_its_answer_to_a_snapshot_and_to_nothing_else() {
+    let closed = |story: Story| end(story.lost_by(CHANNEL, "405 - queue 'orders' may have answered with a message"));
+    closed(consuming(&[]).tell(N1, snapshot(1, 1, 1))).accepted(Liveness);
+    closed(consuming(&[]).tell(N1, snapshot(1, 1, 1)).wait(6)).rejected(Liveness, "although no fault had touched");
+    closed(consuming(&[]).tell(N2, snapshot(1, 1, 1))).rejected(Liveness, "although no fault had touched");
+}
+
+#[test]
 fn an_answer_that_never_came_is_explained_by_any_fault_and_by_nothing_else() {
     let in_vain = |story: Story| {
         let story = story.publish(m(1)).wait(6).outcome(m(1), PublishOutcome::Unknown);
@@ -220,6 +263,22 @@ fn a_client_that_keeps_a_message_is_to_lose_its_channel_and_nobody_else() {
     // What was acked is no reason. What was not is one from half of that time on: messages take their time to arrive.
     end(keeping(5).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
     end(keeping(1).ack(CHANNEL, 1).wait(4).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault");
+}
+
+#[test]
+fn a_message_that_its_queue_has_taken_back_is_kept_from_nobody() {
+    let after = |seconds| {
+        let facts = [
+            Observation::Requeued { group: GROUP, message: 1 },
+            Observation::Revoked { group: GROUP, owner: N1, channel: 7 },
+            Observation::QueueEnded { group: GROUP },
+            applied(3, 1, 3, 3),
+        ];
+        let told = |story, node| facts.iter().fold(story, |story: Story, fact| story.tell(node, fact.clone()));
+        end([N1, N2, N3].into_iter().fold(keeping(seconds), told))
+    };
+    after(5).is(Liveness, InvariantVerdict::Holds);
+    after(20).rejected(Liveness, "kept a message from");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod amnesia;
 mod bookkeeping;
+mod changes;
 mod client;
 mod clients_served;
 mod confirms;

@@ -229,6 +229,28 @@ fn published(how: Publishing, mut story: Story) -> Story {
 }
 
 #[test]
+fn a_message_with_a_time_to_live_of_its_own_may_leave_its_queue_unseen() {
+    let empty = |ttl_ms| {
+        let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms, delay_ms: None };
+        published(how, story()).put(m(1)).wait(2).ask(CON).got_nothing(CON)
+    };
+    empty(Some(1_000)).accepted(QueueLinearizable);
+    empty(None).rejected(QueueLinearizable, "reported empty");
+}
+
+#[test]
+fn a_dead_letter_may_have_gone_to_a_consumer_without_acks() {
+    let unseen = |ttl_ms, no_ack| {
+        let taker = EventKind::Subscribe { channel: CON, queue: OTHER, prefetch: 0, no_ack };
+        with(QueueRules { ttl_ms, ..letters() }, story().event(taker).put(m(1)).wait(2).lost(CON).drained())
+    };
+    unseen(Some(1_000), true).is(NoConfirmedLoss, InvariantVerdict::Undecided);
+    unseen(Some(1_000), false).rejected(NoConfirmedLoss, "never seen again");
+    // Without a time to live, nothing takes it there.
+    unseen(None, true).rejected(NoConfirmedLoss, "never seen again");
+}
+
+#[test]
 fn what_is_to_come_later_comes_no_earlier() {
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
     let put = || published(how.clone(), story()).put(m(1));
@@ -336,4 +358,64 @@ fn a_consumer_of_a_higher_priority_is_served_first() {
     served(&[], 7).accepted(ConsumerPriority);
     served(&[], 8).rejected(ConsumerPriority, "one of priority 5");
     served(&[detached(7, 1)], 8).accepted(ConsumerPriority);
+}
+
+/// A story of `orders` with such rules, whose log has these entries.
+fn logged(rules: QueueRules, entries: &[&[Observation]]) -> Story {
+    told_by(with(rules, story()).tell(N1, opened()), N1, entries)
+}
+
+#[test]
+fn a_full_queue_makes_room_by_its_oldest_message() {
+    let rules = || QueueRules { length_max: Some(1), ..QueueRules::default() };
+    let drops = |message| logged(rules(), &[&[enqueued(2), given_up(message, Reason::Length), settled(message)]]);
+    drops(1).accepted(MaxLength);
+    drops(2).rejected(MaxLength, "in place of its oldest one");
+}
+
+#[test]
+fn a_limit_of_bytes_is_kept_as_far_as_the_sizes_of_bodies_are_known() {
+    let holds = |facts: &[Observation]| {
+        let mut story = logged(QueueRules { bytes_max: Some(400), ..QueueRules::default() }, &[facts]);
+        story.history.bodies = vec![[100, 200]];
+        story
+    };
+    holds(&[enqueued(4)]).accepted(MaxLength);
+    holds(&[enqueued(5)]).rejected(MaxLength, "its max-length-bytes is 400");
+    holds(&[enqueued(3), given_up(1, Reason::Length)]).accepted(MaxLength);
+    holds(&[enqueued(2), given_up(1, Reason::Length)]).rejected(MaxLength, "overflowed with a length of 2");
+}
+
+#[test]
+fn a_publish_is_nacked_by_a_full_queue_or_by_a_fault() {
+    let nacked = |ready, meanwhile: fn(Story) -> Story| {
+        let story =
+            logged(QueueRules { length_max: Some(2), refuses: true, ..QueueRules::default() }, &[&[enqueued(ready)]]);
+        meanwhile(story.publish(m(1))).tell(N1, applied(2, 1, 2, 2)).outcome(m(1), PublishOutcome::Nacked)
+    };
+    nacked(2, |story| story).accepted(ConfirmProtocol);
+    nacked(1, |story| story).rejected(ConfirmProtocol, "had room for it");
+    nacked(1, |story| story.hit(&[Victim::Node(N2)]).over()).accepted(ConfirmProtocol);
+    nacked(1, |story| story.tell(N1, snapshot(1, 1, 1))).accepted(ConfirmProtocol);
+}
+
+#[test]
+fn a_message_expires_without_anybody_asking_for_it() {
+    let expires = |meanwhile: fn(Story) -> Story| {
+        let story = logged(QueueRules { ttl_ms: Some(1_000), ..QueueRules::default() }, &[&[enqueued(1)]]);
+        meanwhile(story).tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2))
+    };
+    expires(|story| story.wait(2)).accepted(Ttl);
+    expires(|story| story.wait(9)).rejected(Ttl, "was given up only");
+    expires(|story| story.hit(&[Victim::Node(N1)]).wait(8).over().wait(1)).accepted(Ttl);
+}
+
+#[test]
+fn of_one_priority_the_older_message_goes_first() {
+    let first = |message| {
+        let rules = QueueRules { priorities: 5, ..QueueRules::default() };
+        logged(rules, &[&[enqueued(2), assigned(message, 7, None, 0)]])
+    };
+    first(1).accepted(Priority);
+    first(2).rejected(Priority, "although message 1");
 }

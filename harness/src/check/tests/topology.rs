@@ -3,24 +3,24 @@
 use super::*;
 use crate::history::{Change, ChangeId, ChangeOutcome, ExchangeId, Publishing};
 
-const FANOUT: ExchangeId = ExchangeId(0);
-const DECLARE: Change = Change::DeclareQueue { queue: ORDERS };
-const DELETE: Change = Change::DeleteQueue { queue: ORDERS, if_empty: false, if_unused: false };
-const DELETE_IF_EMPTY: Change = Change::DeleteQueue { queue: ORDERS, if_empty: true, if_unused: false };
-const DELETE_IF_UNUSED: Change = Change::DeleteQueue { queue: ORDERS, if_empty: false, if_unused: true };
-const PURGE: Change = Change::Purge { queue: ORDERS };
+pub(super) const FANOUT: ExchangeId = ExchangeId(0);
+pub(super) const DECLARE: Change = Change::DeclareQueue { queue: ORDERS };
+pub(super) const DELETE: Change = Change::DeleteQueue { queue: ORDERS, if_empty: false, if_unused: false };
+pub(super) const DELETE_IF_EMPTY: Change = Change::DeleteQueue { queue: ORDERS, if_empty: true, if_unused: false };
+pub(super) const DELETE_IF_UNUSED: Change = Change::DeleteQueue { queue: ORDERS, if_empty: false, if_unused: true };
+pub(super) const PURGE: Change = Change::Purge { queue: ORDERS };
 
 impl Story {
-    fn asks(self, id: u32, change: Change) -> Self {
+    pub(super) fn asks(self, id: u32, change: Change) -> Self {
         self.event(EventKind::ChangeAsked { id: ChangeId(id), client: ClientId(3), change })
     }
 
-    fn answered(self, id: u32, outcome: ChangeOutcome) -> Self {
+    pub(super) fn answered(self, id: u32, outcome: ChangeOutcome) -> Self {
         self.event(EventKind::ChangeAnswered { id: ChangeId(id), outcome })
     }
 
     /// Asked for and done.
-    fn changed(self, id: u32, change: Change) -> Self {
+    pub(super) fn changed(self, id: u32, change: Change) -> Self {
         self.asks(id, change).answered(id, ChangeOutcome::Done)
     }
 
@@ -29,7 +29,7 @@ impl Story {
         self.event(EventKind::Routed { message, exchange: None, mandatory: false }).publish(message)
     }
 
-    fn publish_through(self, message: MessageId) -> Self {
+    pub(super) fn publish_through(self, message: MessageId) -> Self {
         self.event(EventKind::Routed { message, exchange: Some(FANOUT), mandatory: false }).publish(message)
     }
 
@@ -118,7 +118,7 @@ fn a_delete_if_unused_takes_nothing_from_under_a_consumer() {
 }
 
 /// `orders` and `other` are bound to a fanout exchange.
-fn fanned_out() -> Story {
+pub(super) fn fanned_out() -> Story {
     let story = story().changed(0, DECLARE).changed(1, Change::DeclareQueue { queue: OTHER });
     let story = story.changed(2, Change::DeclareExchange { exchange: FANOUT, fanout: true });
     let bind = |queue| Change::Bind { exchange: FANOUT, queue, number: 0 };

@@ -56,8 +56,9 @@ Examples:
   ferret hunt --message-format json | jq -r 'select(.catch == null) | .bug'
       For programs: one JSON object per bug, and one for the control.
 
-Seed 1 runs the first scenario, seed 2 the second, and so on in turn. A bug that breaks determinism
-and no invariant has each seed run twice, and is caught by the first difference.
+The scenarios take the seeds in turn; those that draw combinations share every second one. A bug
+that breaks determinism and no invariant has each seed run twice, and is caught by the first
+difference.
 
 Exit codes: 0 all caught and the control silent · 100 an alarm in the control · 104 a bug was
 not caught · 5 interrupted · 2, 3, 4 as in `ferret run`";
@@ -90,7 +91,7 @@ pub(crate) struct HuntArgs {
     seeds: u64,
 
     /// Give a bug up after so much processor time: 90s, 10m, 2h; a bare number is of seconds
-    #[arg(long, value_name = "TIME", default_value = "2m", value_parser = budget_parser)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = budget_parser)]
     budget: Duration,
 
     /// Leave out the runs with nothing planted
@@ -237,7 +238,7 @@ impl<S: Simulate> Chase<'_, S> {
         if self.interrupt.asked() {
             return None;
         }
-        let scenario = &self.scenarios[(seed as usize - 1) % self.scenarios.len()];
+        let scenario = hunt::scenario_of(self.scenarios, seed);
         let request = RunOptions { sabotage, ..RunOptions::default() };
         let (record, cpu) = twice::simulate_with_bug(self.simulate, scenario, seed, &request, self.interrupt);
         Some(Run { record, cpu })

@@ -288,6 +288,7 @@ fn try_write_history(path: &Path, record: &RunRecord, history: &History) -> io::
         "skewed_clocks": history.skewed_clocks,
         "consumer_timeout_ms": history.consumer_timeout_ms,
         "body_max": history.body_max,
+        "bodies": history.bodies,
         "stored_at_end": history.stored_at_end,
         "faults": history.faults,
         "trace_hash": record.trace_hash,

@@ -166,6 +166,8 @@ struct Head {
     #[serde(default)]
     body_max: Option<u64>,
     #[serde(default)]
+    bodies: Vec<[u64; 2]>,
+    #[serde(default)]
     stored_at_end: Vec<crate::history::Stored>,
     /// Of the run, and how many events there are; earlier versions did not say.
     trace_hash: Option<String>,
@@ -181,8 +183,8 @@ impl Head {
     fn into_history(self) -> History {
         let Self { clients, queues, nodes, faults, locks, exchanges, .. } = self;
         let history = History { clients, queues, nodes, faults, locks, exchanges, ..History::default() };
-        let Self { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, stored_at_end, .. } = self;
-        History { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, stored_at_end, ..history }
+        let Self { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, bodies, stored_at_end, .. } = self;
+        History { rules, publishing, skewed_clocks, consumer_timeout_ms, body_max, bodies, stored_at_end, ..history }
     }
 }
 

@@ -401,6 +401,12 @@ fn table_at<'f>(file: &'f mut DocumentMut, list: &str, index: usize) -> Option<&
 }
 
 impl Clients {
+    /// Whole tables beside those of the file. What they bring is judged, but need not come about.
+    pub(super) fn adding(scenario: &Scenario, tables: Vec<(&'static str, InlineTable)>) -> Self {
+        let required = scenario.expect.invariants.iter().copied().filter(|invariant| !may_be_idle(*invariant));
+        Self { tables, required: Some(required.collect()), ..Self::default() }
+    }
+
     pub(super) fn write(self, file: &mut DocumentMut) {
         for (list, index, key, value) in self.keys {
             let table = table_at(file, list, index).expect("the scenario has such clients");

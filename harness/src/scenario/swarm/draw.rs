@@ -10,7 +10,9 @@ use toml_edit::{Array, InlineTable, Value};
 use warren::platform::NodeId;
 
 use super::{
-    Swarm, growth,
+    Swarm,
+    chance::Chance,
+    growth,
     kind::{Kind, free_spares, groups},
     members::Members,
 };
@@ -36,6 +38,8 @@ pub(super) struct DrawnStep {
     /// All times in milliseconds.
     pub(super) at: u64,
     pub(super) lasts: Option<u64>,
+    /// What it waits for; `at` then counts from there.
+    pub(super) when: Option<String>,
     pub(super) kind: &'static str,
     pub(super) action: Value,
 }
@@ -130,15 +134,44 @@ struct Draw<'a> {
     grown: u64,
 }
 
+/// Faults of any kind but those that need a calm or change the members, for those who choose the time themselves.
+pub(super) struct SingleFaults<'a> {
+    draw: Draw<'a>,
+    kinds: Vec<Kind>,
+}
+
+impl<'a> SingleFaults<'a> {
+    pub(super) fn new(scenario: &'a Scenario, swarm: &'a Swarm, seed: u64) -> Self {
+        let members = Members::new(scenario.cluster.nodes, Vec::new());
+        let rng = Pcg64::new(u128::from(seed), STREAM);
+        let draw = Draw { scenario, whole: scenario, swarm, rng, nodes: members.seen(0), members, grown: 0 };
+        let single = |kind: &Kind| kind.fits(scenario, swarm) && !kind.loses_data() && !kind.changes_members();
+        Self { draw, kinds: swarm.faults.iter().copied().filter(single).collect() }
+    }
+
+    pub(super) fn any(&mut self, at: u64, lasts: u64) -> Vec<DrawnStep> {
+        let load = millis(self.draw.scenario.run.duration);
+        self.draw.rng.one_of(&self.kinds).map(|kind| self.draw.fault_at(kind, at, lasts, load)).unwrap_or_default()
+    }
+
+    /// One that always has an effect, if the swarm may draw such a kind.
+    pub(super) fn surest(&mut self, at: u64) -> Vec<DrawnStep> {
+        if self.kinds.iter().any(|kind| kind.never_idle()) {
+            self.kinds.retain(|kind| kind.never_idle());
+        }
+        self.any(at, 500)
+    }
+}
+
 impl Draw<'_> {
     fn weather(&mut self) -> Weather {
         let latency = self.rng.random_range(200..5_000);
         let sync = self.rng.random_range(100..5_000);
         Weather {
-            latency: latency..latency + self.doubling(100, 30_000),
-            loss: if self.coin() { 0 } else { self.rng.random_range(1..=30) },
-            duplicate: if self.coin() { 0 } else { self.rng.random_range(1..=30) },
-            sync: sync..sync + self.doubling(100, 30_000),
+            latency: latency..latency + self.rng.doubling(100, 30_000),
+            loss: if self.rng.coin() { 0 } else { self.rng.random_range(1..=30) },
+            duplicate: if self.rng.coin() { 0 } else { self.rng.random_range(1..=30) },
+            sync: sync..sync + self.rng.doubling(100, 30_000),
         }
     }
 
@@ -152,8 +185,8 @@ impl Draw<'_> {
         let mut possible: Vec<Kind> = self.swarm.faults.iter().filter(fits).copied().collect();
         let room = has_room(self.scenario, self.swarm, self.grown);
         possible.retain(|kind| room || !kind.loses_data());
-        let mut on: Vec<Kind> = possible.iter().copied().filter(|_| self.coin()).collect();
-        if let (true, Some(one)) = (on.is_empty(), self.one_of(&possible)) {
+        let mut on: Vec<Kind> = possible.iter().copied().filter(|_| self.rng.coin()).collect();
+        if let (true, Some(one)) = (on.is_empty(), self.rng.one_of(&possible)) {
             on.push(one);
         }
         let mut steps = Vec::new();
@@ -164,7 +197,7 @@ impl Draw<'_> {
         }
         // A queue with fewer voters may not be able to do without one.
         on.retain(|kind| losses.is_empty() || !kind.changes_members());
-        let calm = self.one_of(&losses).map(|kind| {
+        let calm = self.rng.one_of(&losses).map(|kind| {
             let from = self.rng.random_range(self.grown + CALM_BEFORE..=load - LOSS_LASTS - CALM_AFTER);
             self.nodes = self.members.seen(from);
             steps.extend(self.data_loss(kind, from));
@@ -172,7 +205,7 @@ impl Draw<'_> {
         });
         let (quarters, per_minute) = (self.rng.random_range(25..=100u64), self.swarm.intensity);
         let count = per_minute * quarters as f64 / 100.0 * load as f64 / 60_000.0;
-        let mut kinds: Vec<Kind> = (0..(count as u64).clamp(2, 1_000)).map_while(|_| self.one_of(&on)).collect();
+        let mut kinds: Vec<Kind> = (0..(count as u64).clamp(2, 1_000)).map_while(|_| self.rng.one_of(&on)).collect();
         // Who is there must be known before anything can happen to them.
         for kind in kinds.extract_if(.., |kind| kind.changes_cluster()) {
             let change = (0..TRIES).find_map(|_| self.change_of_cluster(kind, load));
@@ -183,7 +216,7 @@ impl Draw<'_> {
         let sure = kinds.iter().any(|kind| kind.never_idle()) || seldom_idle >= SELDOM_IDLE_MIN;
         if calm.is_none() && !sure {
             let never_idle: Vec<Kind> = possible.iter().copied().filter(|kind| kind.never_idle()).collect();
-            kinds.extend(self.one_of(&never_idle));
+            kinds.extend(self.rng.one_of(&never_idle));
         }
         for kind in kinds {
             let broken = |fault: &[DrawnStep]| {
@@ -215,7 +248,7 @@ impl Draw<'_> {
             _ => step(kind, from, Some(2_000), of(&node)),
         };
         let found = from + self.rng.random_range(2_000..4_000);
-        let crash = if self.coin() { Kind::Kill } else { Kind::PowerLoss };
+        let crash = if self.rng.coin() { Kind::Kill } else { Kind::PowerLoss };
         // The others have a leader before the node is back, whatever it has forgotten.
         vec![begins, step(crash, found, Some(3_000), of(&node)), wipe(found + 3_500, 1_000)]
     }
@@ -224,18 +257,22 @@ impl Draw<'_> {
     fn fault(&mut self, kind: Kind, load: u64) -> Vec<DrawnStep> {
         let at = self.rng.random_range(self.grown..load * 19 / 20);
         self.nodes = self.members.seen(at);
-        let lasts = self.doubling(millis(self.swarm.lasts.min), millis(self.swarm.lasts.max));
+        let lasts = self.rng.doubling(millis(self.swarm.lasts.min), millis(self.swarm.lasts.max));
+        self.fault_at(kind, at, lasts, load)
+    }
+
+    fn fault_at(&mut self, kind: Kind, at: u64, lasts: u64, load: u64) -> Vec<DrawnStep> {
         let until = |action: InlineTable| vec![step(kind, at, Some(lasts), action)];
         match kind {
             Kind::Partition => until(self.partition()),
             Kind::OneWay => until(self.ends([])),
             Kind::Flap => {
-                let period = time(self.doubling(100, 4_000));
+                let period = time(self.rng.doubling(100, 4_000));
                 until(table([("isolate", self.few()), ("period", period.into())]))
             }
             Kind::BlackHole => until(table([("node", self.few())])),
             Kind::Latency => {
-                let add = self.doubling(10, 500);
+                let add = self.rng.doubling(10, 500);
                 let add = format!("{}ms..{}ms", add / 2, add);
                 until(self.ends([("add", add.into())]))
             }
@@ -244,22 +281,22 @@ impl Draw<'_> {
                 until(self.ends([("share", share)]))
             }
             Kind::Reorder => {
-                let (share, delay) = (self.share(20, 500), self.doubling(4, 200));
+                let (share, delay) = (self.share(20, 500), self.rng.doubling(4, 200));
                 let delay = format!("{}ms..{}ms", delay / 2, delay);
                 until(self.ends([("share", share), ("delay", delay.into())]))
             }
             Kind::Bandwidth => {
-                let rate = format!("{}KiB", self.doubling(5, 500));
+                let rate = format!("{}KiB", self.rng.doubling(5, 500));
                 until(self.ends([("rate", rate.into())]))
             }
             Kind::Reset => {
-                let client = self.client().filter(|_| self.coin());
+                let client = self.client().filter(|_| self.rng.coin());
                 let whose = client.map(|client| ("client", client));
                 vec![step(kind, at, None, table([whose.unwrap_or_else(|| ("node", self.any()))]))]
             }
             Kind::Kill | Kind::PowerLoss | Kind::Pause => until(table([("node", self.any())])),
             Kind::RollingRestart => {
-                let (down, pause) = (self.doubling(100, 2_000), self.doubling(100, 3_000));
+                let (down, pause) = (self.rng.doubling(100, 2_000), self.rng.doubling(100, 3_000));
                 let whom = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];
                 // Not drawn, so that the rest of the timeline stays what it was.
                 let how = (down % 2 == 0).then_some(("how", "stop".into()));
@@ -268,21 +305,21 @@ impl Draw<'_> {
                 vec![rolling]
             }
             Kind::SlowCpu => {
-                let poll = format!("{}us", self.doubling(50, 10_000));
+                let poll = format!("{}us", self.rng.doubling(50, 10_000));
                 until(table([("node", self.any()), ("poll", poll.into())]))
             }
             Kind::DiskSlow => {
-                let sync = self.doubling(10, 1_000);
+                let sync = self.rng.doubling(10, 1_000);
                 let sync = format!("{}ms..{}ms", sync / 2, sync);
                 until(table([("node", self.any()), ("sync", sync.into())]))
             }
             Kind::DiskStall => {
-                let what = if self.coin() { "sync" } else { "all" };
+                let what = if self.rng.coin() { "sync" } else { "all" };
                 until(table([("node", self.any()), ("what", what.into())]))
             }
             Kind::DiskError => self.disk_error(at, lasts, load),
             Kind::ClockJump => {
-                let (way, by) = (if self.coin() { "forward" } else { "back" }, self.doubling(1, 3_600_000));
+                let (way, by) = (if self.rng.coin() { "forward" } else { "back" }, self.rng.doubling(1, 3_600_000));
                 until(table([("node", self.any()), (way, time(by).into())]))
             }
             Kind::ClockDrift => {
@@ -295,20 +332,20 @@ impl Draw<'_> {
                 until(table([("node", self.any()), ("rate", rate.into())]))
             }
             Kind::ClockFreeze => {
-                let what = if self.coin() { "both" } else { "wall" };
+                let what = if self.rng.coin() { "both" } else { "wall" };
                 until(table([("node", self.any()), ("what", what.into())]))
             }
             Kind::SlowConsumer => {
-                let poll = time(self.doubling(1, 200));
+                let poll = time(self.rng.doubling(1, 200));
                 until(self.of_client([("poll", poll.into())]))
             }
             Kind::ClientCrash => until(self.of_client([])),
             Kind::Churn => {
-                let every = time(self.doubling(100, 3_000));
+                let every = time(self.rng.doubling(100, 3_000));
                 until(self.of_client([("every", every.into())]))
             }
             Kind::ChannelClose => {
-                let every = time(self.doubling(100, 3_000));
+                let every = time(self.rng.doubling(100, 3_000));
                 // What breaks off takes the connection with it: churn does that too.
                 let how = ["clean", "clean", "error", "error", "half"][self.rng.random_range(0..5)];
                 until(self.of_publisher([("every", every.into()), ("how", how.into())]))
@@ -332,7 +369,7 @@ impl Draw<'_> {
             return Some(vec![self.removal(at)]);
         }
         // Another takes the place, first.
-        let leaves = (at + self.doubling(500, 8_000)).min(latest);
+        let leaves = (at + self.rng.doubling(500, 8_000)).min(latest);
         let may_join = self.swarm.faults.contains(&Kind::AddMember);
         if !may_join || !self.members.can_be_replaced(at, leaves) {
             return None;
@@ -343,7 +380,7 @@ impl Draw<'_> {
 
     fn removal(&mut self, at: u64) -> DrawnStep {
         let (named, role) = (self.members.stay(at), self.queue_with_followers());
-        let whom = self.one_of(&named);
+        let whom = self.rng.one_of(&named);
         let (whom, node) = match (self.rng.random_range(0..4), role, whom) {
             (0, Some(queue), _) => (None, format!("leader:{queue}")),
             (1, Some(queue), _) => (None, format!("one-follower:{queue}")),
@@ -363,7 +400,7 @@ impl Draw<'_> {
             // A log is read at the start only.
             steps.push(step(Kind::Kill, at + 1, Some((lasts / 2).max(1)), of(None)));
         }
-        let mut restart = step(Kind::Kill, at + lasts + self.doubling(10, 2_000), None, of(None));
+        let mut restart = step(Kind::Kill, at + lasts + self.rng.doubling(10, 2_000), None, of(None));
         restart.kind = "restart";
         // At the end of the load every node is started.
         steps.extend((restart.at < load).then_some(restart));
@@ -454,7 +491,7 @@ impl Draw<'_> {
     fn queue_with_followers(&mut self) -> Option<String> {
         let queues = self.scenario.queues.iter().filter(|queue| queue.group_size > 1);
         let names: Vec<&str> = queues.map(|queue| queue.name.as_str()).collect();
-        self.one_of(&names).map(ToOwned::to_owned)
+        self.rng.one_of(&names).map(ToOwned::to_owned)
     }
 
     fn named(&mut self) -> String {
@@ -473,7 +510,7 @@ impl Draw<'_> {
 
     fn client(&mut self) -> Option<Value> {
         let groups = groups(self.scenario);
-        self.one_of(&groups).map(Value::from)
+        self.rng.one_of(&groups).map(Value::from)
     }
 
     fn of_client(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
@@ -483,29 +520,12 @@ impl Draw<'_> {
 
     fn of_publisher(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
         let names: Vec<&str> = self.scenario.publishers.iter().map(|group| group.name.as_str()).collect();
-        let client = self.one_of(&names).expect("the scenario has publishers");
+        let client = self.rng.one_of(&names).expect("the scenario has publishers");
         table([("client", client.into())].into_iter().chain(more))
     }
 
     fn share(&mut self, least: u64, most: u64) -> Value {
-        (self.doubling(least, most) as f64 / 1_000.0).into()
-    }
-
-    fn coin(&mut self) -> bool {
-        self.rng.random_range(0..2) == 0
-    }
-
-    fn one_of<T: Copy>(&mut self, all: &[T]) -> Option<T> {
-        (!all.is_empty()).then(|| all[self.rng.random_range(0..all.len())])
-    }
-
-    /// A number from `least` up to `most`: as often between one and two times `least` as between two and four times,
-    /// and so on.
-    fn doubling(&mut self, least: u64, most: u64) -> u64 {
-        let least = least.max(1);
-        let doublings = (most / least).max(1).ilog2();
-        let from = least << self.rng.random_range(0..=doublings);
-        self.rng.random_range(from.min(most)..=(2 * from).min(most))
+        (self.rng.doubling(least, most) as f64 / 1_000.0).into()
     }
 }
 
@@ -516,17 +536,17 @@ impl DrawnStep {
 }
 
 pub(super) fn step(kind: Kind, at: u64, lasts: Option<u64>, action: InlineTable) -> DrawnStep {
-    DrawnStep { at, lasts, kind: kind.name(), action: action.into() }
+    DrawnStep { at, lasts, when: None, kind: kind.name(), action: action.into() }
 }
 
 pub(super) fn table(keys: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
     keys.into_iter().collect()
 }
 
-fn time(millis: u64) -> String {
+pub(super) fn time(millis: u64) -> String {
     format!("{millis}ms")
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

@@ -13,8 +13,12 @@
 //! enough are left. Synced data is taken from one node of a run at most, in a calm of its own and with nobody's vote
 //! changed: while a replica that has forgotten what it promised is not yet made whole, one more failure could lose what
 //! was confirmed, whatever the broker does.
+//!
+//! With [`combinations`], a seed draws whole workloads, and faults that build on each other.
 
+mod chance;
 mod clients;
+mod combinations;
 mod draw;
 mod growth;
 mod kind;
@@ -25,7 +29,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 pub use kind::Kind;
 
-use super::{Scenario, Spread, check::Checker, file::SwarmTable, values::Field};
+use super::{Scenario, Spread, check::Checker, file::SwarmTable, trigger::span, values::Field};
 
 /// What may be drawn.
 #[derive(Clone, Debug, PartialEq)]
@@ -42,6 +46,8 @@ pub struct Swarm {
     pub clients: bool,
     /// Whether some seeds begin with fewer nodes, and grow.
     pub growth: bool,
+    /// Whether each seed draws further queues with their clients, and faults in sequences.
+    pub combinations: bool,
     /// Whether the scenario's own timeline, thresholds and "sometimes" stay.
     pub keeps: bool,
 }
@@ -57,6 +63,7 @@ impl Default for Swarm {
             weather: true,
             clients: true,
             growth: true,
+            combinations: false,
             keeps: false,
         }
     }
@@ -69,7 +76,12 @@ impl Scenario {
     pub fn drawn_by_swarm(self, seed: u64) -> Self {
         let Some(swarm) = &self.swarm else { return self };
         let concrete = |swarm: &Swarm| {
-            let text = text::write(&self, swarm, seed, &draw::draw(&self, swarm, seed));
+            let text = if swarm.combinations {
+                let (wider, drawn) = combinations::draw(&self, swarm, seed);
+                text::write(&wider, swarm, seed, &drawn)
+            } else {
+                text::write(&self, swarm, seed, &draw::draw(&self, swarm, seed))
+            };
             Self::parse(&self.path, &text).map_err(|problems| (problems, text))
         };
         // The few nodes that a cluster may begin with can be too few for where the scenario has its clients.
@@ -100,14 +112,25 @@ impl Checker<'_> {
     /// Reports a swarm that can draw nothing in this scenario, whatever the seed.
     pub(super) fn swarm_draws(&mut self, field: &Field<SwarmTable>, scenario: &Scenario) {
         let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
-        if let Some(why) = draw::nothing(scenario, swarm) {
+        if swarm.combinations && scenario.run.duration < combinations::LOAD_MIN {
+            let help = format!("write `duration = \"{}s\"` or more", combinations::LOAD_MIN.as_secs());
+            self.problems.add(&at.span, "the load is too short for combinations", "they need time", Some(help));
+        } else if let Some(why) = draw::nothing(scenario, swarm) {
             self.problems.add(&at.span, "this swarm can draw no fault", "nothing here", Some(why.to_owned()));
         }
     }
 
     pub(super) fn swarm(&mut self, field: &Field<SwarmTable>) -> Option<Swarm> {
         let Field(Some(at)) = field else { return None };
-        let SwarmTable { faults, without, intensity, lasts, weather, clients, growth } = &at.value;
+        let SwarmTable { faults, without, intensity, lasts, weather, clients, growth, combinations } = &at.value;
+        if combinations.or(false) {
+            let spans = [("intensity", span(intensity)), ("for", span(lasts))];
+            for (key, span) in spans.into_iter().chain([("clients", span(clients)), ("growth", span(growth))]) {
+                let Some(span) = span else { continue };
+                let help = Some(format!("leave `{key}` or `combinations` out"));
+                self.problems.add(span, format!("`{key}` has no effect"), "combinations draw that themselves", help);
+            }
+        }
         let usual = Swarm::default();
         let mut kinds = match faults {
             Field(None) => usual.faults,
@@ -129,6 +152,7 @@ impl Checker<'_> {
             weather: weather.or(usual.weather),
             clients: clients.or(false),
             growth: growth.or(false),
+            combinations: combinations.or(false),
             keeps: true,
         })
     }

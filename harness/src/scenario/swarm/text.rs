@@ -115,7 +115,8 @@ fn array(item: Item) -> Option<Array> {
 /// The step as a scenario has it.
 fn told(step: &DrawnStep) -> InlineTable {
     let mut told = InlineTable::new();
-    told.insert("at", format!("{}ms", step.at).into());
+    told.extend(step.when.as_deref().map(|event| ("when", event)));
+    told.insert(if step.when.is_some() { "delay" } else { "at" }, format!("{}ms", step.at).into());
     told.insert(step.kind, step.action.clone());
     // What rolls has its own end.
     if let (Some(lasts), false) = (step.lasts, step.kind == "rolling-restart") {

@@ -176,7 +176,7 @@ pub(super) fn preparations(setup: &LinkSetup) -> impl Iterator<Item = AMQPClass>
     let qos = basic::Qos { prefetch_count: setup.prefetch, global: setup.shares_prefetch };
     [
         setup.declare.then_some(AMQPClass::Queue(queue::AMQPMethod::Declare(declare))),
-        setup.confirms.then_some(select),
+        (setup.confirms || setup.transactions).then_some(select),
         Some(AMQPClass::Basic(basic::AMQPMethod::Qos(qos))),
     ]
     .into_iter()

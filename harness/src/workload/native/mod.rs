@@ -190,7 +190,28 @@ impl NativeLink {
         self.outgoing.send_method(AMQPClass::Basic(basic::AMQPMethod::Get(get)));
     }
 
+    /// In a transaction, the opposite is asked for first and rolled back. No history has that.
     pub fn settle(&mut self, tag: u64, settle: Settle) {
+        if !self.transactions {
+            return self.send_settle(tag, settle);
+        }
+        let opposite = match settle {
+            Settle::Ack { multiple } => Settle::Nack { requeue: true, multiple },
+            Settle::Nack { multiple, .. } => Settle::Ack { multiple },
+            Settle::Reject { .. } => Settle::Ack { multiple: false },
+        };
+        self.send_settle(tag, opposite);
+        self.outgoing.send_method(AMQPClass::Tx(tx::AMQPMethod::Rollback(tx::Rollback {})));
+        self.send_settle(tag, settle);
+        self.outgoing.send_method(AMQPClass::Tx(tx::AMQPMethod::Commit(tx::Commit {})));
+    }
+
+    /// Gives back all that the channel holds.
+    pub fn recover(&mut self) {
+        self.outgoing.send_method(AMQPClass::Basic(basic::AMQPMethod::Recover(basic::Recover { requeue: true })));
+    }
+
+    fn send_settle(&self, tag: u64, settle: Settle) {
         let method = match settle {
             Settle::Ack { multiple } => basic::AMQPMethod::Ack(basic::Ack { delivery_tag: tag, multiple }),
             Settle::Reject { requeue } => basic::AMQPMethod::Reject(basic::Reject { delivery_tag: tag, requeue }),
@@ -287,6 +308,11 @@ impl Reading {
             AMQPFrame::Method(_, AMQPClass::Basic(method)) => self.handle_basic(method),
             AMQPFrame::Method(_, answer @ (AMQPClass::Queue(_) | AMQPClass::Exchange(_))) => {
                 self.request_answered(answer);
+                Ok(())
+            }
+            // Whoever settles in transactions publishes nothing.
+            AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) if self.tag_last.get() == 0 => {
+                self.tell(LinkEvent::Committed);
                 Ok(())
             }
             AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) => {

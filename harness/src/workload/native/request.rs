@@ -15,6 +15,7 @@ pub enum Request {
     DeleteQueue { queue: String, if_empty: bool, if_unused: bool },
     Purge { queue: String },
     DeclareExchange { exchange: String, kind: &'static str, internal: bool, arguments: FieldTable },
+    DeleteExchange { exchange: String },
     Bind(Binding),
     Unbind(Binding),
 }
@@ -65,6 +66,10 @@ fn method(request: &Request) -> AMQPClass {
                 ..exchange::Declare::default()
             };
             return AMQPClass::Exchange(exchange::AMQPMethod::Declare(declare));
+        }
+        Request::DeleteExchange { exchange } => {
+            let delete = exchange::Delete { exchange: exchange.as_str().into(), if_unused: false, nowait: false };
+            return AMQPClass::Exchange(exchange::AMQPMethod::Delete(delete));
         }
         Request::Bind(binding) if binding.is_exchange => {
             let Binding { exchange, to, key, arguments, .. } = binding.clone();
