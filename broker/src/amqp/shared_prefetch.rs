@@ -42,7 +42,7 @@ pub(super) struct Sharing {
     /// Consumers that are held back, in the order of their turns.
     waiting: VecDeque<u64>,
     offers: Vec<Offer>,
-    /// A queue has answered an offer: what it had for the consumer comes right behind that.
+    /// A queue has answered an offer, or never will: what it had for the consumer comes right behind that.
     answered: bool,
 }
 
@@ -99,6 +99,8 @@ impl Sharing {
     pub(super) fn forget(&mut self, group: GroupId) {
         self.declined.remove(&group);
         self.offers.retain(|offer| offer.group != group);
+        // Room that was kept for it, or taken by its messages, is for the others now.
+        self.answered = true;
     }
 }
 
