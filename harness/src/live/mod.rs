@@ -174,12 +174,13 @@ impl LiveError {
 }
 
 /// The scenario as it can be played on real processes: by the native client, without the steps that [`impossible`]
-/// names, and the limits that are [`unmeasured`].
+/// names, the limits that are [`unmeasured`], and its swarm.
 pub fn playable(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario {
     let mut scenario = scenario.clone();
     let left_out: Vec<u32> = impossible(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
     scenario.steps.retain(|step| !left_out.contains(&step.number));
     scenario.expect.thresholds.retain(|threshold| !possible::is_inside(threshold));
+    scenario.swarm = None;
     scenario.run.client = ClientKind::Native;
     if matches!(broker, Broker::Existing(..)) {
         // Its policies are its own. The declarations say the same.

@@ -361,11 +361,12 @@ fn steps_that_nobody_can_do_to_a_process_are_named_before_anything_starts() {
     let folder = tempfile::tempdir().expect("a folder");
     let stalled = format!(
         "{SCENARIO}timeline = {{ steps = [{{ at = \"1s\", misdirect = {{ node = \"n1\" }} }}] }}\n\
-         expect = {{ thresholds = {{ \"disk.max\" = \"< 9MiB\" }} }}\n"
+         expect = {{ thresholds = {{ \"disk.max\" = \"< 9MiB\" }} }}\n[swarm]\n"
     );
     let output = live(folder.path(), &stalled, &[]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)), "{}", told(&output));
     assert!(told(&output).contains("short.toml:7: misdirect"), "{}", told(&output));
     assert!(told(&output).contains("short.toml: the limit on disk.max"), "{}", told(&output));
+    assert!(told(&output).contains("short.toml: [swarm]"), "{}", told(&output));
     assert!(!folder.path().join("out").exists());
 }

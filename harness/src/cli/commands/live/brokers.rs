@@ -113,6 +113,10 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
             impossible.extend(
                 limits.map(|limit| format!("  {}: the limit on {}", scenario.path.shown(), limit.metric.name())),
             );
+            if scenario.swarm.is_some() {
+                let way = "`ferret run` writes what a seed draws as drawn.toml";
+                impossible.push(format!("  {}: [swarm] ({way})", scenario.path.shown()));
+            }
             let again = again(scenario, asked, args);
             let simulated = (matches!(asked, Asked::Warren) && !has_app).then(|| scenario.clone());
             let mut scenario = live::playable(scenario, &broker, has_app);
