@@ -157,6 +157,16 @@ impl Checker<'_> {
             let help = Some("leave one of the two out".to_owned());
             self.problems.add(span, format!("`{key}` does not go with `{other}`"), "the same clients have both", help);
         }
+        let varies = table.work.0.as_ref().is_some_and(|work| work.value.as_ref().contains(".."));
+        if let (Some(span), false) = (span(&table.any_order).filter(|_| habits.any_order), varies) {
+            let help = "add a range such as `work = \"5ms..50ms\"`, or leave `any-order` out".to_owned();
+            self.problems.add(span, "these clients settle in order all the same", "all work takes as long", Some(help));
+        }
+        if let (Some(span), false) = (span(&table.reject_by_nack).filter(|_| habits.nacks), table.reject.or(0.0) > 0.0)
+        {
+            let help = "add `reject = 0.1`, or leave `reject-by-nack` out".to_owned();
+            self.problems.add(span, "these clients never reject", "which share?", Some(help));
+        }
         if let (Some(span), None) = (gives_back, habits.cancel_every) {
             let help = "add `cancel-every = \"5s\"`, or leave `on-cancel` out".to_owned();
             self.problems.add(span, "these clients never cancel", "how often?", Some(help));

@@ -215,7 +215,7 @@ impl Checker<'_> {
             let on = scenario.exchanges[exchange].bindings.iter().any(|binding| binding.way != Way::Straight);
             if group.requests.iter().any(|request| request.binds()) && (on || scenario.is_sent_to(exchange)) {
                 let message = format!("`{}` is on the way between other exchanges or queues", at.value);
-                let help = "let admins bind and unbind at an exchange that only clients publish to".to_owned();
+                let help = "let admins change only an exchange that nobody but clients publishes to".to_owned();
                 self.problems.add(&at.span, message, "its bindings must stay as they are", Some(help));
             }
         }

@@ -30,7 +30,9 @@ fn own(keys: &str) -> String {
 #[test]
 fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
     for scenario in tree().iter().filter(|scenario| scenario.swarm.is_none()) {
-        let text = format!("{}\n[swarm]\ncombinations = true\n", scenario.text);
+        let mut unlimited = scenario.clone();
+        unlimited.expect.thresholds.clear();
+        let text = format!("{}\n[swarm]\ncombinations = true\n", unlimited.to_toml());
         match Scenario::parse(&scenario.path, &text) {
             Ok(wider) => assert!(drawn(&wider, 3).all(|drawn| drawn.queues.len() > scenario.queues.len())),
             Err(problems) => assert!(format!("{problems:?}").contains("too short for combinations"), "{problems:?}"),

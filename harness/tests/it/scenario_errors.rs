@@ -139,6 +139,10 @@ mistakes! {
         "name = \"orders\"" => "name = \"orders\"\ngroup-size = 1\n[swarm]\nfaults = [\"wipe\"]";
     a_key_that_combinations_would_ignore_is_refused:
         "[timeline]" => "[swarm]\ncombinations = true\nintensity = 60\n[timeline]";
+    combinations_with_thresholds_are_refused:
+        "[expect]" => "[swarm]\ncombinations = true\n[expect]\nthresholds = { \"confirm.p50\" = \"< 1s\" }";
+    ways_to_settle_that_could_have_no_effect_are_refused:
+        "[[consumers]]" => "[[consumers]]\nany-order = true\nreject-by-nack = true\non-cancel = \"nack\"";
     a_swarm_without_faults_is_refused: "[timeline]" => "[swarm]\nfaults = [\"kill\"]\nwithout = [\"kill\"]\n[timeline]";
     a_mistake_of_syntax_has_its_place: "name = \"sample\"" => "name = \"sample";
 }

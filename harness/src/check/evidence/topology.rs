@@ -172,7 +172,7 @@ impl Topology {
     /// Whether a change explains that the broker ended `client`'s channel at `at`, with that answer: a queue may have
     /// been deleted under it, or what it asked for was refused.
     pub(crate) fn explains(&self, answer: &str, client: ClientId, at: Position) -> bool {
-        let gone = ["consumer cancelled by the broker", "404 "].iter().any(|words| answer.contains(words));
+        let gone = ["consumer cancelled by the broker", "404 ", "NOT_FOUND"].iter().any(|words| answer.contains(words));
         let refused = answer.contains("406 ");
         gone && self.first_delete.is_some_and(|deleted| deleted < at) || refused && self.admins.contains(&client)
     }

@@ -17,12 +17,16 @@ use crate::{
     history::{Change, ChangeOutcome, PublishOutcome, QueueId},
 };
 
-const UNIT: &str = "deliveries and deletes";
+const UNIT: &str = "deletes, and deliveries after a removal";
 
 pub(crate) fn change_applied(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
     let emptyings = emptyings(ledger);
-    for (index, sighting) in ledger.sightings.iter().enumerate().filter(|(_, sighting)| !sighting.dead) {
+    let removals =
+        ledger.topology.changes.iter().filter(|it| it.change.takes_away() && it.outcome == ChangeOutcome::Done);
+    let first = removals.map(|asked| asked.answered).min().unwrap_or(Position::MAX);
+    let later = ledger.sightings.iter().enumerate().filter(|(_, sighting)| sighting.received > first);
+    for (index, sighting) in later.filter(|(_, sighting)| !sighting.dead) {
         let attempt = sighting.attempt.map(|attempt| &ledger.attempts[attempt as usize]);
         let Some(attempt) = attempt.filter(|attempt| attempt.queue == sighting.queue && !attempt.letter) else {
             continue;
@@ -112,7 +116,6 @@ fn against_its_condition(
         }
         None
     })?;
-    *checked += 1;
     let (name, messages) = (ledger.group(group), last.saturating_sub(settled));
     let mut forbidden = None;
     for asked in ledger.topology.under_way(ended) {
@@ -120,6 +123,7 @@ fn against_its_condition(
         if ledger.queue(queue) != name {
             continue;
         }
+        *checked += 1;
         forbidden = Some(match (if_empty && messages > 0, if_unused && consumers > 0) {
             (true, _) => (asked, "messages that were not acked"),
             (_, true) => (asked, "a consumer"),

@@ -13,7 +13,7 @@ const DELETE_EXCHANGE: Change = Change::DeleteExchange { exchange: FANOUT };
 #[test]
 fn nothing_comes_through_a_binding_that_is_gone() {
     let comes = |story: Story| story.publish_through(m(1)).confirm(m(1)).fresh(CON, m(1));
-    comes(fanned_out()).accepted(ChangeApplied);
+    comes(fanned_out()).is(ChangeApplied, InvariantVerdict::Vacuous);
     for removal in [UNBIND, DELETE, DELETE_EXCHANGE] {
         let gone = || fanned_out().changed(5, removal).changed(6, DECLARE);
         comes(gone()).rejected(ChangeApplied, "the binding had been gone since");
@@ -21,12 +21,17 @@ fn nothing_comes_through_a_binding_that_is_gone() {
         comes(gone().asks(7, BIND)).accepted(ChangeApplied);
         gone().publish_through(m(1)).asks(7, BIND).confirm(m(1)).fresh(CON, m(1)).accepted(ChangeApplied);
         gone().publish_through(m(1)).confirm(m(1)).asks(7, BIND).fresh(CON, m(1)).rejected(ChangeApplied, "gone since");
-        comes(fanned_out().asks(5, removal).answered(5, ChangeOutcome::Unknown)).accepted(ChangeApplied);
+        comes(fanned_out().asks(5, removal).answered(5, ChangeOutcome::Unknown))
+            .is(ChangeApplied, InvariantVerdict::Vacuous);
     }
 }
 
 #[test]
 fn bindings_go_with_their_exchange() {
+    let answer = "protocol error: AMQP soft error: NOT_FOUND - no exchange 'x' in vhost '/'";
+    let refused = |story: Story| story.lost_by(PUB, answer).healed().wait(20).drained();
+    refused(fanned_out().changed(5, DELETE_EXCHANGE)).is(Invariant::Liveness, InvariantVerdict::Holds);
+    refused(fanned_out()).rejected(Invariant::Liveness, "although no fault had touched either");
     let unseen = |story: Story| story.publish_through(m(1)).confirm(m(1)).drained();
     unseen(fanned_out().changed(5, DELETE_EXCHANGE)).accepted(NoConfirmedLoss);
     unseen(fanned_out().changed(5, DELETE_EXCHANGE).changed(6, BIND)).rejected(NoConfirmedLoss, "never seen again");

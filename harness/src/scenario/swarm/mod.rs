@@ -115,6 +115,10 @@ impl Checker<'_> {
         if swarm.combinations && scenario.run.duration < combinations::LOAD_MIN {
             let help = format!("write `duration = \"{}s\"` or more", combinations::LOAD_MIN.as_secs());
             self.problems.add(&at.span, "the load is too short for combinations", "they need time", Some(help));
+        } else if swarm.combinations && !scenario.expect.thresholds.is_empty() {
+            let (label, help) =
+                ("its drawn queues and outages would cross them", "take `thresholds` out of `[expect]`");
+            self.problems.add(&at.span, "combinations do not go with thresholds", label, Some(help.to_owned()));
         } else if let Some(why) = draw::nothing(scenario, swarm) {
             self.problems.add(&at.span, "this swarm can draw no fault", "nothing here", Some(why.to_owned()));
         }

@@ -138,8 +138,9 @@ impl Workloads<'_> {
             keys.insert("forward", onward.name.into());
             return;
         }
-        if !self.maybe(4, keys, "ack-every", |rng| rng.random_range(2..=10i64)) {
-            self.maybe(2, keys, "any-order", |_| true);
+        let one_by_one = !self.maybe(4, keys, "ack-every", |rng| rng.random_range(2..=10i64));
+        if one_by_one && self.rng.coin() && work.is_some() {
+            keys.insert("any-order", true.into());
         }
         // A channel commits one after the other, and does nothing else meanwhile.
         let commits = (1..=3).contains(&prefetch) && self.maybe(3, keys, "transactions", |_| true);
