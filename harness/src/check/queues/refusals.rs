@@ -17,7 +17,8 @@ use crate::{
     history::PublishOutcome,
 };
 
-/// So long after a fault a node may still not know what became of a publish, in virtual nanoseconds.
+/// So long after a fault a node may still not know what became of a publish, and after a queue was declared anew it may
+/// send one to the old queue, in virtual nanoseconds.
 const AFTERMATH: u64 = 2_000_000_000;
 
 pub(crate) fn refused_in_vain(ledger: &Ledger<'_>) -> Option<Witness> {
@@ -41,11 +42,12 @@ pub(crate) fn refused_in_vain(ledger: &Ledger<'_>) -> Option<Witness> {
             let all = all.map_or(&[][..], Vec::as_slice);
             all.get(all.partition_point(|at| *at < attempt.published)).is_some_and(|at| *at < nacked)
         };
+        let since = ledger.time(attempt.published).0.saturating_sub(AFTERMATH);
+        let before = ledger.history.events.partition_point(|event| event.at.0 < since);
         let may_refuse = |copy: &Attempt| {
-            meanwhile(full.get(&ledger.queue(copy.queue))) || !ledger.topology.has_way(copy, copy.published, nacked)
+            meanwhile(full.get(&ledger.queue(copy.queue))) || !ledger.topology.has_way(copy, before, nacked)
         };
         let node = ledger.channels.get(&attempt.channel)?.node;
-        let since = ledger.time(attempt.published).0.saturating_sub(AFTERMATH);
         let explained = copies.iter().filter(|copy| !copy.letter).any(may_refuse)
             || meanwhile(snapshots.get(&node))
             || ledger.calm().disturbed(since, ledger.time(nacked).0);

@@ -52,6 +52,16 @@ fn what_was_in_a_queue_before_a_purge_or_a_delete_is_not_handed_out_afterwards()
 }
 
 #[test]
+fn a_publish_may_be_nacked_by_a_queue_that_was_deleted_a_moment_before() {
+    let nacked = |seconds| {
+        let anew = story().changed(0, DECLARE).wait(5).changed(1, DELETE).changed(2, DECLARE).wait(seconds);
+        told_by(anew.tell(N1, opened()), N1, &[&[]]).publish(m(1)).outcome(m(1), PublishOutcome::Nacked)
+    };
+    nacked(1).accepted(Invariant::ConfirmProtocol);
+    nacked(3).rejected(Invariant::ConfirmProtocol, "had room for it");
+}
+
+#[test]
 fn a_delete_keeps_to_its_condition() {
     let ends = |asked: &[Change], facts: &[Observation]| {
         let story = (0..).zip(asked).fold(story(), |story, (id, change)| story.asks(id, *change));
