@@ -38,6 +38,8 @@ fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
             Err(problems) => assert!(format!("{problems:?}").contains("too short for combinations"), "{problems:?}"),
         }
     }
+    // Its large messages would begin before the load does.
+    assert!(of_the_hunt().drawn_by_swarm(941).run.disk.size < 1 << 30);
     for nodes in [1, 2, 7] {
         let text = own("").replace("nodes = 3", &format!("nodes = {nodes}"));
         assert!(drawn(&parse(&text), 40).all(|drawn| drawn.cluster.nodes >= nodes));

@@ -71,7 +71,7 @@ impl Workloads<'_> {
     /// Large messages that come faster than they go.
     pub(super) fn bulk(&mut self, queue: &Queue) {
         let (mut keys, count) = self.group("pub", queue);
-        let start = self.plan.moment(&mut self.rng).saturating_sub(1_000);
+        let start = self.plan.moment(&mut self.rng).saturating_sub(1_000).max(1);
         keys.extend([("start", time(start)), ("until", time((start + 5_000).min(self.plan.load)))]);
         keys.extend([("rate", (BURST / count).cast_signed()), ("in-flight", 20)]);
         keys.insert("body", "16KiB..128KiB".into());
