@@ -58,6 +58,11 @@ impl PagePlace {
         u64::from(self.bytes) + u64::from(self.index_bytes)
     }
 
+    /// Bytes of the sectors that it takes.
+    fn padded(&self) -> u64 {
+        self.total().next_multiple_of(SECTOR_BYTES as u64)
+    }
+
     /// Whether this is what the place must hold.
     pub(crate) fn fits(&self, contents: &[u8], index: &[u8]) -> bool {
         (xxh3_64(contents), xxh3_64(index)) == (self.checksum, self.index_checksum)
@@ -493,7 +498,7 @@ impl Known {
             index_bytes: length(index),
             index_checksum: xxh3_64(index),
         };
-        self.offset += place.total().next_multiple_of(SECTOR_BYTES as u64);
+        self.offset += place.padded();
         place
     }
 
@@ -511,7 +516,8 @@ impl Known {
         self.pages.insert((place.file, place.offset), (place, Rc::downgrade(&page.0)));
     }
 
-    /// The pages in files of which less than a quarter is needed, as many as fill one.
+    /// The pages in files of which less than a quarter is needed, as many as fill one. A small page needs its whole
+    /// sector, here as wherever it goes.
     fn scattered(&self, least: u64) -> Vec<Page> {
         let mut needed: BTreeMap<u64, (u64, Vec<Page>)> = BTreeMap::new();
         let there = self.pages.values().filter_map(|(place, page)| Some((place, Page(page.upgrade()?))));
@@ -520,7 +526,7 @@ impl Known {
         };
         for (place, page) in there.filter(|(place, page)| settled(place, page)) {
             let (bytes, pages) = needed.entry(place.file).or_default();
-            *bytes += place.total();
+            *bytes += place.padded();
             pages.push(page);
         }
         let mut room = self.file_bytes;

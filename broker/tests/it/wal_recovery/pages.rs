@@ -45,6 +45,18 @@ fn a_page_that_moves_while_somebody_reads_it_is_not_written_over() {
 }
 
 #[test]
+fn small_pages_move_only_if_that_frees_sectors() {
+    let pages = now(Pages::recover(TornDisk::default(), &BTreeMap::new())).unwrap().with_files_of(64 << 10);
+    let mut kept: Vec<_> = (0..100u8).map(|page| pages.put(vec![page; 100].into(), Bytes::new())).collect();
+    now(pages.flush(false)).unwrap();
+    now(pages.gather(1)).unwrap();
+    assert_eq!(pages.unwritten_bytes(), 0, "each would take a sector again");
+    kept = kept.into_iter().step_by(16).collect();
+    now(pages.gather(1)).unwrap();
+    assert_eq!(pages.unwritten_bytes(), 100 * (kept.len() as u64 - 1), "all but the one in the newest file");
+}
+
+#[test]
 fn files_that_nobody_needs_are_written_over_and_do_not_gather() {
     let disk = TornDisk::default();
     let pages = now(Pages::recover(disk.clone(), &BTreeMap::new())).unwrap();
