@@ -1,18 +1,25 @@
 //! What exchanges still keep for later when the final drain ends. That outlasts every delay that a scenario may ask
 //! for; but a queue counts by the clock of its leader, and a message that came while that was an hour ahead comes an
-//! hour late.
+//! hour late. And a queue that refuses what goes beyond its length takes a few at a time, however many are due.
 
 use warren::platform::Observation;
 
-use crate::{check::evidence::ledger::Ledger, history::EventKind};
+use crate::{
+    check::evidence::ledger::{Attempt, Ledger},
+    history::EventKind,
+};
 
 /// What Warren calls the queues in which exchanges keep what is to come later.
 const KEEPERS: &str = "amq.delayed.";
 
-/// How many messages exchanges may still keep, by the logs of their queues: none where all clocks were right. `None`
-/// where no log tells, as of a broker whose insides nobody sees.
+/// How many messages exchanges may still keep, by the logs of their queues: none where all clocks were right and no
+/// queue can have refused one. `None` where no log tells, as of a broker whose insides nobody sees.
 pub(crate) fn kept_for_later(ledger: &Ledger<'_>) -> Option<u64> {
-    if !ledger.history.skewed_clocks {
+    let may_be_refused = |attempt: &Attempt| {
+        let rules = ledger.rules(attempt.queue);
+        attempt.delay.is_some() && rules.refuses && !rules.forwards_refused
+    };
+    if !ledger.history.skewed_clocks && !ledger.attempts.iter().any(may_be_refused) {
         return Some(0);
     }
     let queues = &ledger.tape().queues;

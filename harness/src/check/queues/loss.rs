@@ -76,7 +76,8 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
             ));
         }
         if !waiting.is_empty() {
-            remarks.push(format!("{} still wait for their time, since a clock was wrong", waiting.len()));
+            remarks
+                .push(format!("{} still wait in a delayed exchange, for a wrong clock or a full queue", waiting.len()));
         }
         return Judgement::holds_with(checked, UNIT, (!remarks.is_empty()).then(|| remarks.join("; ")));
     }

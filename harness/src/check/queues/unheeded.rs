@@ -3,7 +3,8 @@
 //! A queue takes back what a channel holds when the channel ends, or when it gives up the channel's node. From one that
 //! lives on it takes nothing but what its client sends back. What a client acked before it closed its channel in peace
 //! stays acked: the broker's answer to the close comes behind everything that was asked before. Both are parts of
-//! `settle-applied`. And a settle on a channel that lives takes effect within the bound: a part of `liveness`.
+//! `settle-applied`. And a settle on a channel that lives takes effect within the bound, which begins when the broker
+//! has taken what its client published before it: a part of `liveness`.
 
 use std::{
     cell::LazyCell,
@@ -113,6 +114,7 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
     let ends = ends(ledger);
     let (mut all, _) = words(ledger);
     let endings = LazyCell::new(|| endings(ledger));
+    let ahead = LazyCell::new(|| confirmed_by(ledger));
     let mut checked = 0;
     for (channel, paired) in pairing::pair(ledger) {
         let lost = ledger.channels.get(&channel).and_then(|channel| channel.lost);
@@ -122,9 +124,15 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
             let Some(given) = paired.sent.get(&word.tag).filter(|_| due < until) else { continue };
             let Some(end) = ends.get(given) else { continue };
             checked += 1;
-            if end.is_none_or(|end| ledger.time(end.at).0 > due)
-                && endings.get(&given.group).is_none_or(|ended| *ended > due)
-            {
+            let is_open = |due| {
+                end.is_none_or(|end| ledger.time(end.at).0 > due)
+                    && endings.get(&given.group).is_none_or(|ended| *ended > due)
+            };
+            if !is_open(due) {
+                continue;
+            }
+            let due = ledger.calm().due(ledger.time(its_turn(ledger, &ahead, channel, word.at)).0, patience);
+            if due < until && is_open(due) {
                 let sentence = format!(
                     "{} settled message {} of {} at {} on channel {}, which lived on; it took no effect within {}",
                     ledger.client(channel),
@@ -140,6 +148,26 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
         }
     }
     (checked, None)
+}
+
+/// For each client: its confirmed publishes in order, each with the last confirm of it and of those before it.
+type Confirmed = BTreeMap<ClientId, Vec<(Position, Position)>>;
+
+fn confirmed_by(ledger: &Ledger<'_>) -> Confirmed {
+    let mut all = Confirmed::new();
+    for attempt in &ledger.attempts {
+        let Some(confirmed) = attempt.confirmed() else { continue };
+        let own = all.entry(attempt.id.publisher).or_default();
+        own.push((attempt.published, own.last().map_or(0, |(_, last)| *last).max(confirmed)));
+    }
+    all
+}
+
+/// When nothing was in front of a settle any more: a broker that holds publishes back reads nothing behind them.
+fn its_turn(ledger: &Ledger<'_>, confirmed: &Confirmed, channel: ChannelId, settled: Position) -> Position {
+    let own = ledger.channels.get(&channel).and_then(|channel| confirmed.get(&channel.client));
+    let before = own.and_then(|own| own[..own.partition_point(|(published, _)| *published < settled)].last());
+    before.map_or(settled, |(_, confirmed)| settled.max(*confirmed))
 }
 
 /// When each queue that was deleted had gone, with all that it held: by its own log, or, where it had no leader to ask,

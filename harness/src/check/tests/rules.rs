@@ -264,7 +264,7 @@ fn what_is_to_come_later_comes_no_earlier() {
 }
 
 #[test]
-fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong() {
+fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong_or_its_queue_refuses() {
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
     let kept = |skewed, facts: &[Observation]| {
         let mut story = published(how.clone(), story());
@@ -275,6 +275,13 @@ fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong() {
     let handed_on = [given_up(1, Reason::Expired), settled(1), applied(3, 1, 3, 3)];
     kept(true, &[]).accepted(NoConfirmedLoss);
     kept(false, &[]).rejected(NoConfirmedLoss, "pub-1/1");
+    // A full queue that refuses takes a few at a time.
+    let for_a_full_queue = |forwards_refused| {
+        let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused, ..QueueRules::default() };
+        with(rules, kept(false, &[]))
+    };
+    for_a_full_queue(false).accepted(NoConfirmedLoss);
+    for_a_full_queue(true).rejected(NoConfirmedLoss, "pub-1/1");
     // It was handed on.
     kept(true, &handed_on[..2]).rejected(NoConfirmedLoss, "pub-1/1");
     // So it was, but after everybody had gone.

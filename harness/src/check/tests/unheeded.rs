@@ -75,3 +75,16 @@ fn a_settle_on_a_channel_that_lives_takes_effect_in_time() {
     // The channel went first.
     end(then(acked().lost(CHANNEL), &[&[settled(1)], &[requeued(2)]])).accepted(Liveness);
 }
+
+#[test]
+fn a_settle_may_wait_behind_what_its_client_published_before() {
+    let own = MessageId { publisher: ClientId(2), ..m(1) };
+    let forwarded =
+        |story: Story| story.event(EventKind::Publish { message: own, queue: QueueId(0), channel: CHANNEL });
+    let late = |story: Story, seconds| {
+        then(story.healed().wait(4).confirm(own).wait(seconds), &[&[settled(1)]]).wait(20).drained()
+    };
+    late(forwarded(two()).ack(CHANNEL, 1), 4).accepted(Liveness);
+    late(forwarded(two()).ack(CHANNEL, 1), 15).rejected(Liveness, "con-1 settled message 1 of orders");
+    late(forwarded(two().ack(CHANNEL, 1)), 4).rejected(Liveness, "con-1 settled message 1 of orders");
+}
