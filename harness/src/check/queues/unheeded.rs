@@ -114,7 +114,7 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
     let ends = ends(ledger);
     let (mut all, _) = words(ledger);
     let endings = LazyCell::new(|| endings(ledger));
-    let ahead = LazyCell::new(|| confirmed_by(ledger));
+    let ahead = LazyCell::new(|| ahead(ledger));
     let mut checked = 0;
     for (channel, paired) in pairing::pair(ledger) {
         let lost = ledger.channels.get(&channel).and_then(|channel| channel.lost);
@@ -150,24 +150,25 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
     (checked, None)
 }
 
-/// For each client: its confirmed publishes in order, each with the last confirm of it and of those before it.
-type Confirmed = BTreeMap<ClientId, Vec<(Position, Position)>>;
+/// For each client: its publishes in order, each with the last outcome of it and of those before it.
+type Ahead = BTreeMap<ClientId, Vec<(Position, Position)>>;
 
-fn confirmed_by(ledger: &Ledger<'_>) -> Confirmed {
-    let mut all = Confirmed::new();
+fn ahead(ledger: &Ledger<'_>) -> Ahead {
+    let mut all = Ahead::new();
     for attempt in &ledger.attempts {
-        let Some(confirmed) = attempt.confirmed() else { continue };
+        // A client that has begun to leave hears no more confirms: the outcome is unknown then, and comes last.
+        let Some((_, ended)) = attempt.outcome.filter(|_| !attempt.letter) else { continue };
         let own = all.entry(attempt.id.publisher).or_default();
-        own.push((attempt.published, own.last().map_or(0, |(_, last)| *last).max(confirmed)));
+        own.push((attempt.published, own.last().map_or(0, |(_, last)| *last).max(ended)));
     }
     all
 }
 
 /// When nothing was in front of a settle any more: a broker that holds publishes back reads nothing behind them.
-fn its_turn(ledger: &Ledger<'_>, confirmed: &Confirmed, channel: ChannelId, settled: Position) -> Position {
-    let own = ledger.channels.get(&channel).and_then(|channel| confirmed.get(&channel.client));
+fn its_turn(ledger: &Ledger<'_>, ahead: &Ahead, channel: ChannelId, settled: Position) -> Position {
+    let own = ledger.channels.get(&channel).and_then(|channel| ahead.get(&channel.client));
     let before = own.and_then(|own| own[..own.partition_point(|(published, _)| *published < settled)].last());
-    before.map_or(settled, |(_, confirmed)| settled.max(*confirmed))
+    before.map_or(settled, |(_, ended)| settled.max(*ended))
 }
 
 /// When each queue that was deleted had gone, with all that it held: by its own log, or, where it had no leader to ask,

@@ -86,5 +86,7 @@ fn a_settle_may_wait_behind_what_its_client_published_before() {
     };
     late(forwarded(two()).ack(CHANNEL, 1), 4).accepted(Liveness);
     late(forwarded(two()).ack(CHANNEL, 1), 15).rejected(Liveness, "con-1 settled message 1 of orders");
+    let unheard = forwarded(two()).ack(CHANNEL, 1).wait(8).outcome(own, PublishOutcome::Unknown);
+    then(unheard.lost(CHANNEL), &[&[settled(1)], &[requeued(2)]]).healed().wait(20).drained().accepted(Liveness);
     late(forwarded(two().ack(CHANNEL, 1)), 4).rejected(Liveness, "con-1 settled message 1 of orders");
 }
