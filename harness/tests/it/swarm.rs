@@ -253,6 +253,10 @@ fn a_seed_of_faults_that_may_find_nothing_to_do_has_one_that_always_does_somethi
     // A link that is cut for a moment may be quiet just then.
     let few = drawn(&[&["partition"], &never_idle[..]].concat());
     assert!(few.iter().all(|drawn| is_sure(drawn) || drawn.steps.len() >= 3));
+    // Any number of faults may find nothing to do while nobody publishes.
+    let long = with_swarm("faults = [\"disk-slow\", \"kill\"]\nintensity = 400", "");
+    let all_sure = |text: &str| (0..20).all(|seed| is_sure(&parse(text).drawn_by_swarm(seed)));
+    assert!(all_sure(&long.replace("rate = 30", "rate = 30\nuntil = \"1s\"")) && !all_sure(&long));
     assert!(drawn(&idle).iter().all(|drawn| !drawn.steps.is_empty()), "what is denied is not drawn all the same");
 }
 

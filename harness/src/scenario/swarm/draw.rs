@@ -116,6 +116,13 @@ fn has_room(scenario: &Scenario, swarm: &Swarm, grown: u64) -> bool {
     grown + CALM_BEFORE + LOSS_LASTS + CALM_AFTER <= load && !has_own_steps(scenario, swarm)
 }
 
+/// Whether there are publishers, and none of them works through the whole load.
+fn rests(scenario: &Scenario) -> bool {
+    let publishers = &scenario.publishers;
+    !publishers.is_empty()
+        && publishers.iter().all(|it| it.start.is_some() || it.until.is_some() || it.messages.is_some())
+}
+
 pub(super) fn has_own_steps(scenario: &Scenario, swarm: &Swarm) -> bool {
     swarm.keeps && !scenario.steps.is_empty()
 }
@@ -214,10 +221,12 @@ impl Draw<'_> {
         // A run in which nothing happens shows nothing. A link may be quiet just then, but hardly all of several.
         let seldom_idle = kinds.iter().filter(|kind| !kind.often_idle()).count();
         let sure = kinds.iter().any(|kind| kind.never_idle()) || seldom_idle >= SELDOM_IDLE_MIN;
+        let never_idle: Vec<Kind> = possible.iter().copied().filter(|kind| kind.never_idle()).collect();
         if calm.is_none() && !sure {
-            let never_idle: Vec<Kind> = possible.iter().copied().filter(|kind| kind.never_idle()).collect();
             kinds.extend(self.rng.one_of(&never_idle));
         }
+        // Where the load rests for a while, all of several may be idle, too.
+        let may_all_miss = calm.is_none() && rests(self.whole) && !kinds.iter().any(|kind| kind.never_idle());
         for kind in kinds {
             let broken = |fault: &[DrawnStep]| {
                 let ends = fault.iter().map(DrawnStep::ends).max().unwrap_or(0);
@@ -226,6 +235,9 @@ impl Draw<'_> {
             };
             let fault = (0..TRIES).map(|_| self.fault(kind, load)).find(|fault| !broken(fault));
             steps.extend(fault.into_iter().flatten());
+        }
+        if may_all_miss && let Some(kind) = self.rng.one_of(&never_idle) {
+            steps.extend(self.fault(kind, load));
         }
         steps.sort_by_key(|step| step.at);
         steps
