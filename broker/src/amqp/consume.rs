@@ -163,7 +163,13 @@ impl<P: Platform> Channel<P> {
         }
         self.consumers.insert(id, consumer);
         match self.outcome(queue.group, attach).await {
-            Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
+            Err(QueueGone) => {
+                self.consumers.remove(&id);
+                if self.has_successor(&name, queue.group).await? {
+                    return Box::pin(self.consume(consume)).await;
+                }
+                return Err(Refusal::no_queue(&name).into());
+            }
             Ok(Outcome::InUse) => {
                 self.consumers.remove(&id);
                 return Err(in_use());
@@ -219,6 +225,9 @@ impl<P: Platform> Channel<P> {
                 // Who rejects a message and looks at once where it went finds it there, as on RabbitMQ.
                 Ok(Outcome::Got { delivery: None, .. }) if self.letters_arrived().await => {}
                 Ok(Outcome::Got { delivery, ready }) => break (delivery, ready),
+                Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
+                    return Box::pin(self.get(get)).await;
+                }
                 Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
                 // The answer was lost while this node caught up, and no message is held for it: ask again.
                 Ok(_) if acks == Acks::Manual => {}

@@ -96,6 +96,9 @@ impl<P: Platform> Channel<P> {
             let (name, queue) = self.existing_queue(wanted).await?;
             match self.counts(queue.group).await {
                 Ok(counts) => (name, counts),
+                Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
+                    return Box::pin(self.declare_queue(declare)).await;
+                }
                 Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
             }
         } else {
@@ -238,6 +241,11 @@ impl<P: Platform> Channel<P> {
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<(), AmqpError> {
         self.permit_queue(Right::Configure, delete.queue.as_str()).await?;
         let name = self.queue_name(delete.queue.as_str())?;
+        // An earlier queue of that name would be gone already, and its successor would stay. Asking again afterwards
+        // would not do: a delete whose answer was lost would take two queues.
+        if self.local_queue(&name).is_some_and(|queue| !queue.group.is_transient()) {
+            self.change_meta(MetaOperation::Barrier).await?;
+        }
         // Deleting what does not exist is fine, as in RabbitMQ.
         let message_count = match self.find_queue(&name).await? {
             Some(queue) => {
@@ -332,6 +340,9 @@ impl<P: Platform> Channel<P> {
             Ok(Outcome::Purged { count }) => saturated(count),
             // It was done; how many there were is not known here.
             Ok(_) => 0,
+            Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
+                return Box::pin(self.purge(purge)).await;
+            }
             Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
         };
         if !purge.nowait {

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     cluster::is_private,
-    platform::{Platform, Sabotage},
+    platform::{GroupId, Platform, Sabotage},
     queue::Operation,
     routing::{MetaOperation, QueueRecord, Refusal, full_name},
 };
@@ -30,6 +30,16 @@ impl<P: Platform> Channel<P> {
         }
         self.change_meta(MetaOperation::Barrier).await?;
         Ok(self.local_queue(name))
+    }
+
+    /// Whether `name` stands for another queue than the one that was found `gone`. This node may have been behind, and
+    /// have asked a queue that was deleted and declared anew long ago.
+    pub(super) async fn has_successor(&mut self, name: &str, gone: GroupId) -> Result<bool, AmqpError> {
+        if gone.is_transient() {
+            return Ok(false);
+        }
+        self.change_meta(MetaOperation::Barrier).await?;
+        Ok(self.local_queue(name).is_some_and(|queue| queue.group != gone))
     }
 
     pub(super) fn local_queue(&self, name: &str) -> Option<QueueRecord> {

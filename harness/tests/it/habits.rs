@@ -186,3 +186,21 @@ fn a_worker_that_keeps_a_message_for_too_long_loses_its_channel_and_the_run_says
     assert!(told("3s").is_some_and(|remarks| remarks.contains("(consumer timeout)")));
     assert_eq!(told("300ms"), None);
 }
+
+#[test]
+fn a_node_that_has_missed_that_a_queue_was_declared_anew_finds_the_new_one() {
+    let text = include_str!("../../../scenarios/regressions/delete-of-the-old-queue.toml");
+    let consumer = "consumers = [{ name = 'con', queue = 'jobs', node = 'n2', declare = false, leave-every = '3s', \
+                    leave = 'vanish' }]";
+    let text = text.replace(r#""5s", requests = ["delete"]"#, r#""5s", requests = ["purge"]"#);
+    let output = run(&parse(&text.replace("\nadmins =", &format!("\n{consumer}\nadmins ="))), 1);
+    assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+    assert_eq!(count(&output, |kind| matches!(kind, EventKind::ChangeAsked { change: Change::Purge { .. }, .. })), 1);
+    assert_eq!(
+        count(&output, |kind| matches!(kind, EventKind::ChangeAnswered { outcome: ChangeOutcome::Refused, .. })),
+        0
+    );
+    let missing =
+        |kind: &EventKind| matches!(kind, EventKind::ChannelLost { reason, .. } if reason.contains("NOT_FOUND"));
+    assert_eq!(count(&output, missing), 0);
+}
