@@ -214,7 +214,10 @@ impl Nemesis {
                 self.active[position].things.push(Thing::Node(node));
             }
             // The fault was over before the node was.
-            None => drop(self.start(node)),
+            None => {
+                self.start(node);
+                self.tell(fault);
+            }
         }
     }
 

@@ -173,6 +173,16 @@ fn a_rolling_restart_takes_each_node_down_once_and_one_at_a_time() {
 }
 
 #[test]
+fn a_node_that_stops_only_after_the_heal_counts_for_the_fault_that_asked_it_to() {
+    let step =
+        r#"{ at = "3998ms", rolling-restart = { node = "all", down = "300ms", pause = "700ms", how = "stop" } }"#;
+    let output = Play::of(step).run();
+    assert!(matches!(downs(&output, "n1")[..], [(from, _, "stopped")] if from > 4 * SECOND));
+    bitten(&output, "stop and start n1, n2, n3 (all nodes) one by one, each down for 300ms", "ended 1 process");
+    passed(&output);
+}
+
+#[test]
 fn nodes_that_are_told_to_stop_leave_nobody_without_an_answer() {
     let step = r#"{ at = "500ms", rolling-restart = { node = "all", down = "300ms", pause = "700ms", how = "stop" } }"#;
     let output = Play { run: "duration = \"6s\"", ..Play::of(step) }.run();
