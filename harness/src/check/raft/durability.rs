@@ -74,7 +74,13 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
                 let last = last.max(snapshot);
                 let made = promises.entry((node, group)).or_default();
                 checked += made.count();
-                let known = made.log.and_then(|(index, _)| logs.of(node, group).get(index)).map(|entry| entry.term);
+                let mut term_at = |index| logs.of(node, group).get(index).map(|entry| entry.term);
+                let mut known = made.log.and_then(|(index, _)| term_at(index));
+                // A leader's snapshot may have come to the disk although the process ended before it could say so.
+                if term_at(snapshot.0.0).is_some_and(|own| own != snapshot.1.0) && last == snapshot {
+                    made.release(snapshot.0.0);
+                    known = None;
+                }
                 let broken = made.broken(&Found { term, vote, last }, known);
                 made.restarted = false;
                 if let Some((index, _)) = &mut made.log {

@@ -168,6 +168,19 @@ fn entries_that_were_replaced_must_not_come_back_behind_those_that_replaced_them
 }
 
 #[test]
+fn a_snapshot_that_is_found_at_a_start_ends_the_promise_of_entries_that_it_contradicts() {
+    let found = |term| {
+        let three = story().tell(N1, appended(1, 1, 10)).tell(N1, appended(2, 1, 11)).tell(N1, appended(3, 1, 12));
+        let Observation::Recovered(mut state) = recovered(2, None, (2, term)) else { unreachable!() };
+        state.snapshot = state.last;
+        let story = three.tell(N1, Observation::Persisted { group: GROUP, last: LogIndex(3) });
+        restart(story, NodeDown::Killed, Observation::Recovered(state))
+    };
+    found(2).accepted(Durability);
+    found(1).rejected(Durability, "its log beyond 2");
+}
+
+#[test]
 fn a_promise_ends_when_its_entries_are_replaced() {
     let acknowledged = Observation::AppendAcknowledged { group: GROUP, term: Term(1), index: LogIndex(2) };
     let story = story().tell(N1, appended(1, 1, 10)).tell(N1, appended(2, 1, 11)).tell(N1, acknowledged);
