@@ -12,6 +12,7 @@ mod create;
 mod error;
 mod frame;
 mod incarnation;
+mod page_cache;
 mod pages;
 mod recovery;
 mod replace;

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES, room::DiskRoom};
+use super::{RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES, page_cache::Cache, room::DiskRoom};
 use crate::{
     format,
     platform::{Disk, File, GroupId, LogIndex, OpenMode},
@@ -37,13 +37,10 @@ const SPARE_MAX: usize = 4;
 /// So many indexes are read one after the other at a start.
 const READ_IN_A_ROW: usize = 64;
 
-/// Memory for pages that were read, in bytes.
-const CACHE_BYTES_MAX: usize = 32 << 20;
-
 /// Where a page is on disk, and what it must hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PagePlace {
-    file: u64,
+    pub(super) file: u64,
     offset: u64,
     bytes: u32,
     checksum: u64,
@@ -540,48 +537,6 @@ impl Known {
             fits
         });
         fits.flat_map(|(_, (_, pages))| pages).collect()
-    }
-}
-
-/// Pages that were read a moment ago: messages leave a queue in the order in which they lie there.
-#[derive(Default)]
-struct Cache {
-    pages: BTreeMap<PagePlace, (u64, Bytes)>,
-    bytes: usize,
-    uses: u64,
-}
-
-impl Cache {
-    fn get(&mut self, place: PagePlace) -> Option<Bytes> {
-        self.uses += 1;
-        let (used, contents) = self.pages.get_mut(&place)?;
-        *used = self.uses;
-        Some(contents.clone())
-    }
-
-    fn add(&mut self, place: PagePlace, contents: Bytes) {
-        self.uses += 1;
-        self.bytes += contents.len();
-        if let Some((_, old)) = self.pages.insert(place, (self.uses, contents)) {
-            self.bytes -= old.len();
-        }
-        while self.bytes > CACHE_BYTES_MAX {
-            let Some(oldest) = self.pages.iter().min_by_key(|(_, (used, _))| *used).map(|(place, _)| *place) else {
-                break;
-            };
-            self.drop(oldest);
-        }
-    }
-
-    fn forget(&mut self, file: u64) {
-        let gone: Vec<PagePlace> = self.pages.keys().filter(|place| place.file == file).copied().collect();
-        gone.into_iter().for_each(|place| self.drop(place));
-    }
-
-    fn drop(&mut self, place: PagePlace) {
-        if let Some((_, contents)) = self.pages.remove(&place) {
-            self.bytes -= contents.len();
-        }
     }
 }
 
