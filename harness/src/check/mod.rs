@@ -258,6 +258,11 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
                 return judgement.into_result(name, owed);
             }
             open = judgement.is_undecided();
+            if name == Invariant::CommittedStays
+                && let Some(violated) = raft::anew::begun_anew(&ledger)
+            {
+                return violated.into_result(name, &ledger);
+            }
         }
         let judgement = sentence(&ledger, config, name);
         let judgement = match &beyond {

@@ -78,8 +78,16 @@ impl Calm {
 
     /// Whether anything may have harmed the client or the node between `from` and `to`.
     pub(crate) fn harmed(&self, client: ClientId, node: NodeId, from: u64, to: u64) -> bool {
-        let of = |victim| self.harms.get(&victim).into_iter().flatten();
-        of(Victim::Client(client)).chain(of(Victim::Node(node))).any(|&(began, ended)| began <= to && ended >= from)
+        self.hit(Victim::Client(client), from, to) || self.harmed_node(node, from, to)
+    }
+
+    /// The same for a node alone.
+    pub(crate) fn harmed_node(&self, node: NodeId, from: u64, to: u64) -> bool {
+        self.hit(Victim::Node(node), from, to)
+    }
+
+    fn hit(&self, victim: Victim, from: u64, to: u64) -> bool {
+        self.harms.get(&victim).into_iter().flatten().any(|&(began, ended)| began <= to && ended >= from)
     }
 
     /// Since when neither the client nor the node was harmed, from `from` on; `None` if one of them still was at `to`.

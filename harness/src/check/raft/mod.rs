@@ -1,6 +1,7 @@
 //! What the replicas' logs must show: elections, quorums, what a restart keeps.
 
 pub(crate) mod amnesia;
+pub(crate) mod anew;
 pub(crate) mod durability;
 pub(crate) mod leadership;
 pub(crate) mod logs;

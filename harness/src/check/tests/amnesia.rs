@@ -4,7 +4,7 @@ use ferret_reports::InvariantVerdict;
 use warren::platform::{LogIndex, Observation};
 
 use super::*;
-use Invariant::{Liveness, NoConfirmedLoss, NoFreshDuplicate, OneLeaderPerTerm};
+use Invariant::{CommittedStays, Liveness, NoConfirmedLoss, NoFreshDuplicate, OneLeaderPerTerm};
 
 /// n1 leads, n2 has acknowledged entry 1, which is confirmed; then n2 loses its disk and comes back.
 fn forgetful() -> Story {
@@ -91,4 +91,24 @@ fn what_was_broken_before_a_majority_was_lost_is_not_excused_by_it() {
     // What is owed after the heal must be given its time: nothing was late when the majority was lost.
     let open = |story: Story| story.healed().wait(2).publish(m(1));
     lose(open(story())).wait(20).drained().is(Liveness, InvariantVerdict::NotRecoverable);
+}
+
+#[test]
+fn a_lost_majority_does_not_excuse_a_new_beginning_beside_a_node_that_has_the_log() {
+    let started = |incarnation| Observation::Started { incarnation };
+    let old = || {
+        let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.tell(node, opened()));
+        story.tell(N1, started(7)).tell(N1, leader(1)).tell(N3, applied(1, 1, 1, 1)).wiped(N1).wiped(N2)
+    };
+    let back = |story: Story| story.tell(N1, started(1000)).wait(3);
+    let leads = |story: Story| story.tell(N1, leader(1)).tell(N1, applied(1, 1, 2, 2)).healed().wait(20).drained();
+    let rejected = leads(back(old())).rejected(CommittedStays, "began orders anew as its leader");
+    assert!(rejected.explanation.is_some_and(|why| why.contains("although n3 had committed entries")));
+    let excused = |story: Story| leads(story).is(CommittedStays, InvariantVerdict::NotRecoverable);
+    // Nobody could say that there is a cluster.
+    excused(back(old().down(N3, NodeDown::Killed)).up(N3));
+    excused(back(old().hit(&[Victim::Node(N1)])).over());
+    excused(back(old().wiped(N3)));
+    // It was given a log first.
+    excused(back(old()).tell(N1, appended(1, 1, 1)));
 }
