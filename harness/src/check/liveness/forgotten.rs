@@ -56,16 +56,16 @@ pub(crate) fn forgotten(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64, O
         checked += 1;
         if let Err(dropped) = served {
             let sentence = format!(
-                "{} consumed from {name} on channel {} of {} since {} and had credit left, but {name} did not serve \
-                 it any more at {}",
+                "{} consumed from {name} through {} since {} and had credit left, but {name} did not serve it any \
+                 more at {}",
                 ledger.client(channel),
-                channel.0,
                 paired.node,
                 ledger.clock(subscriber.since),
                 ledger.clock(until.saturating_sub(1))
             );
-            let mut events = vec![subscriber.since, until.saturating_sub(1)];
-            events.extend(dropped);
+            let facts = ledger.tape().queues[&group].facts.iter().map(|fact| fact.at);
+            let latest = facts.take_while(|at| *at < until).last();
+            let events = [subscriber.since].into_iter().chain(latest).chain(dropped).collect();
             return (checked, Some(Witness { sentence, events }));
         }
     }

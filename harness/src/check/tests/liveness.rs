@@ -273,7 +273,7 @@ fn a_consumer_that_lives_and_has_credit_is_not_forgotten() {
     let detached = Observation::ConsumerDetached { group: GROUP, owner: N1, channel: 7, consumer: 1 };
     let again = Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: None };
     let dropped = [detached.clone()];
-    consuming(&dropped, true).drained().rejected(Liveness, "con-1 consumed from orders on channel 9 of n1");
+    consuming(&dropped, true).drained().rejected(Liveness, "con-1 consumed from orders through n1");
     consuming(&[], true).drained().accepted(Liveness);
     consuming(&[detached, again], true).drained().accepted(Liveness);
     // It still holds what it may hold.
@@ -284,7 +284,7 @@ fn a_consumer_that_lives_and_has_credit_is_not_forgotten() {
         [N2, N3].into_iter().fold(story, |story, node| story.tell(node, snapshot(3, 1, 3))).wait(20).drained()
     };
     late(9).accepted(Liveness);
-    late(2).rejected(Liveness, "con-1 consumed from orders on channel 9 of n1");
+    late(2).rejected(Liveness, "con-1 consumed from orders through n1");
 }
 
 #[test]
