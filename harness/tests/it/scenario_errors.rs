@@ -139,6 +139,8 @@ mistakes! {
         "name = \"orders\"" => "name = \"orders\"\ngroup-size = 1\n[swarm]\nfaults = [\"wipe\"]";
     a_key_that_combinations_would_ignore_is_refused:
         "[timeline]" => "[swarm]\ncombinations = true\nintensity = 60\n[timeline]";
+    growth_without_the_faults_that_it_takes_is_refused:
+        "[timeline]" => "[swarm]\nfaults = [\"kill\"]\ngrowth = true\n[timeline]";
     combinations_with_thresholds_are_refused:
         "[expect]" => "[swarm]\ncombinations = true\n[expect]\nthresholds = { \"confirm.p50\" = \"< 1s\" }";
     ways_to_settle_that_could_have_no_effect_are_refused:
