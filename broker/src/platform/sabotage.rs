@@ -118,7 +118,7 @@ planted! {
     TagsGoOn, "tags-go-on", "a channel whose number was used before counts its publishes on from there", ["confirm-protocol", "liveness"];
     CloseBeforeAcks, "close-before-acks", "a channel is reported as closed before its last acks are settled", ["settle-applied"];
     // Metadata and routing.
-    StaleRoutes, "stale-routes", "a node that has not caught up takes clients, and confirms what it knows no queue for", ["no-confirmed-loss", "confirm-protocol"];
+    StaleRoutes, "stale-routes", "a node that has not caught up takes clients, and confirms what it knows no queue for", ["no-confirmed-loss", "confirm-protocol", "temporary-queue"];
     DeleteDecidedEarly, "delete-decided-early", "whether a queue may be deleted is decided before its log says so", ["no-confirmed-loss"];
     RouteAroundLeaderless, "route-around-leaderless", "a publish to a queue without a leader is confirmed and kept nowhere", ["no-confirmed-loss", "confirm-protocol"];
     PublishToAll, "publish-to-all", "one publish in fifty reaches every queue", ["no-phantom"];
