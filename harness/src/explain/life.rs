@@ -103,7 +103,11 @@ impl Narrator<'_> {
             attempts.into_iter().filter(|attempt| attempt.letter || Some(attempt.queue) == told).collect();
         let sightings: Vec<&Sighting> = attempts.iter().flat_map(|attempt| ledger.sightings_of(attempt)).collect();
         let queue = attempts.first().map(|attempt| ledger.queue(attempt.queue)).unwrap_or_default();
-        let group = ledger.groups.iter().find(|(_, known)| **known == queue).map(|(group, _)| *group);
+        let mut given = sightings.iter().filter_map(|seen| Some(self.given(seen)?.group));
+        let group = given.find(|group| ledger.groups.get(group).is_some_and(|known| *known == queue)).or_else(|| {
+            let confirmed = attempts.iter().find_map(|attempt| attempt.confirmed());
+            self.group_of(&queue, confirmed.or(attempts.first().map(|attempt| attempt.published)))
+        });
         // Each attempt may have become a message of its own; what was confirmed is what was promised.
         let (confirmed, others): (Vec<&Attempt>, _) =
             attempts.iter().copied().partition(|attempt| attempt.confirmed().is_some());

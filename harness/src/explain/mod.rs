@@ -16,10 +16,13 @@ use std::{
 };
 
 use ferret_reports::WitnessEvent;
-use warren::platform::GroupId;
+use warren::platform::{GroupId, Observation};
 
 use crate::{
-    check::evidence::{ledger::Ledger, pairing::Paired},
+    check::evidence::{
+        ledger::{Ledger, Position},
+        pairing::Paired,
+    },
     history::{ChannelId, ClientId, History, MessageId},
 };
 
@@ -71,8 +74,8 @@ impl<'h> Narrator<'h> {
 
     /// The message that the first of these words names, or the first four together.
     fn named_at(&self, words: &[&str]) -> Option<MessageName> {
-        if let ["message", number, "of", queue, ..] = words
-            && let Some((group, number)) = self.of_queue(number, queue)
+        if let ["message", number, "of", queue, rest @ ..] = words
+            && let Some((group, number)) = self.of_queue(number, queue, rest)
         {
             return self.numbered(group, number);
         }
@@ -86,12 +89,32 @@ impl<'h> Narrator<'h> {
             ["term", term, ..] => term.parse().ok(),
             _ => None,
         };
-        self.of_queue(index, queue).map(|(group, index)| self.carried(group, index, term)).unwrap_or_default()
+        self.of_queue(index, queue, rest).map(|(group, index)| self.carried(group, index, term)).unwrap_or_default()
     }
 
-    fn of_queue(&self, number: &str, queue: &str) -> Option<(GroupId, u64)> {
-        let group = self.ledger.groups.iter().find(|(_, known)| *known == queue).map(|(group, _)| *group)?;
-        Some((group, number.parse().ok()?))
+    /// A queue that was declared anew counts anew. Which of its lives is meant, the next time in `rest` says.
+    fn of_queue(&self, number: &str, queue: &str, rest: &[&str]) -> Option<(GroupId, u64)> {
+        let seconds = rest.windows(2).find_map(|pair| pair[0].parse::<f64>().ok().filter(|_| pair[1] == "s"));
+        let events = &self.ledger.history.events;
+        // Times are written in whole milliseconds.
+        let until = seconds.map(|seconds| events.partition_point(|event| event.at.seconds() < seconds + 0.001));
+        Some((self.group_of(queue, until)?, number.parse().ok()?))
+    }
+
+    /// The only group that has had this name, or the last one that was opened before `until`.
+    fn group_of(&self, queue: &str, until: Option<Position>) -> Option<GroupId> {
+        let is_it = |group: &GroupId| self.ledger.groups.get(group).is_some_and(|known| known == queue);
+        let mut lives = self.ledger.groups.keys().copied().filter(is_it);
+        let (first, None) = (lives.next()?, lives.next()) else {
+            let until = until?;
+            let before = self.ledger.observations().take_while(|(at, ..)| *at < until);
+            let opened = before.filter_map(|(.., observation)| match observation {
+                Observation::GroupOpened { group, .. } => Some(*group),
+                _ => None,
+            });
+            return opened.filter(is_it).max();
+        };
+        Some(first)
     }
 
     /// The name of a message that was published.

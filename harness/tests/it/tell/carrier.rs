@@ -96,3 +96,17 @@ fn what_a_witness_calls_by_its_number_or_its_entry_has_a_name() {
         assert!(named(text).is_empty(), "{text}");
     }
 }
+
+#[test]
+fn a_number_of_a_queue_that_was_declared_anew_is_of_the_life_at_the_time_that_follows() {
+    let mut history = delivery();
+    let at = Nanos(history.events.last().expect("something happened").at.0 + 1_000 * MS);
+    let observation = Observation::GroupOpened { group: GroupId(GROUP.0 + 1), queue: "orders".to_owned() };
+    history.events.push(Event { at, kind: EventKind::Observed { node: NodeId(1), observation } });
+    let narrator = Narrator::new(&history);
+    let named = |text: &str| narrator.messages_in(text).iter().map(ToString::to_string).collect::<Vec<_>>();
+    let given = |seconds: f64| named(&format!("message 1 of orders was given to con-1 at {seconds:.3} s, but"));
+    assert_eq!(given(at.seconds() - 0.5), ["pub-1/1"]);
+    assert!(given(at.seconds() + 0.5).is_empty());
+    assert!(named("message 1 of orders").is_empty(), "either may be meant");
+}
