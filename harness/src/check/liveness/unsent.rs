@@ -8,7 +8,8 @@
 //! consumer that was there before the channel, or right after the node had come back, for both may be of a channel of
 //! its life before, with the same number; and channels whose node got a snapshot in place of the log: it then learns
 //! what its consumers hold in another order. A channel with a prefetch over all its consumers gives back what it has
-//! no room for, which its queue may never hear of; an older message may be sent meanwhile.
+//! no room for, which its queue may never hear of; an older message may be sent meanwhile. And a queue that is deleted
+//! before the bound takes with it what it had given to a node that was behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +20,7 @@ use crate::{
         evidence::{
             ledger::{Ledger, Position},
             pairing::{self, Given, Paired},
+            tape::Fact,
             verdict::{Witness, seconds},
         },
         queues::settles::{End, ends},
@@ -157,7 +159,12 @@ fn never_sent(
         let due = ledger.calm().due(ledger.time(gift.at).0, patience);
         let until = ledger.history.events.get(until).map_or(ledger.end(), |event| event.at);
         let held = end.is_none_or(|end| ledger.time(end.at).0 > due);
-        if until.0 > due && held {
+        let deleted = || {
+            let ended = |fact: &&Fact<'_>| matches!(fact.what, Observation::QueueEnded { .. });
+            let ended = ledger.tape().queues[&given.group].facts.iter().rfind(ended);
+            ended.is_some_and(|fact| ledger.time(fact.at).0 <= due)
+        };
+        if until.0 > due && held && !deleted() {
             let sentence = format!("{}, and the channel lived on for more than {}", name(), seconds(patience));
             return Some(Witness { sentence, events: vec![gift.at] });
         }

@@ -242,6 +242,19 @@ fn what_a_deleted_queue_held_is_owed_to_nobody() {
     end(consuming(&[&[enqueued(1), Observation::QueueEnded { group: GROUP }]])).accepted(Liveness);
 }
 
+#[test]
+fn a_message_need_not_be_sent_if_its_queue_is_deleted_before_that_is_due() {
+    let deleted_after = |seconds| {
+        let story = consuming(&[&[enqueued(1), given(1)]]).wait(seconds);
+        let ends = |story: Story, node| {
+            story.tell(node, Observation::QueueEnded { group: GROUP }).tell(node, applied(3, 1, 3, 3))
+        };
+        end([N1, N2, N3].into_iter().fold(story, ends))
+    };
+    deleted_after(1).accepted(Liveness);
+    deleted_after(30).rejected(Liveness, "but n1 never sent it, and the channel lived on");
+}
+
 /// con-1 was given a message, which it keeps, for `seconds`; the broker grants ten.
 fn keeping(seconds: u64) -> Story {
     let mut story = consuming(&[&[enqueued(1), given(1)]]);
