@@ -60,7 +60,7 @@ planted! {
     WipedNodeVotes, "wiped-node-votes", "a node whose disk was emptied votes and acknowledges before it is whole again", ["no-confirmed-loss", "committed-stays", "one-leader-per-term", "single-vote", "replica-agreement"];
     NewIdentity, "new-identity", "a restarted node is a stranger to the other members of its queues", ["liveness"];
     RecoverCommitAhead, "recover-commit-ahead", "recovery takes every entry that it finds for a committed one", ["quorum", "committed-stays", "replica-agreement", "liveness"];
-    CorruptStartsEmpty, "corrupt-starts-empty", "a node that finds its log corrupt drops it and starts without one", ["durability", "no-confirmed-loss", "committed-stays", "one-leader-per-term", "replica-agreement"];
+    CorruptStartsEmpty, "corrupt-starts-empty", "a node that finds its log corrupt drops it and starts without one", ["durability", "monotonic", "no-confirmed-loss", "committed-stays", "one-leader-per-term", "replica-agreement"];
     ReuseIncarnation, "reuse-incarnation", "every start of a node uses the session of its first one", ["no-confirmed-loss", "liveness"];
     FounderBeginsAnew, "founder-begins-anew", "a founder whose disk was emptied begins the cluster anew beside the others", ["replica-agreement", "committed-stays", "one-leader-per-term", "no-confirmed-loss", "log-matching", "liveness", "panic"];
     LogPacked, "log-packed", "a write to the log shares a disk sector with what was synced before", ["durability", "monotonic", "no-confirmed-loss"];
@@ -90,7 +90,7 @@ planted! {
     PagesRemovedEarly, "pages-removed-early", "a file of messages is removed as soon as their queue has no use for it, whatever snapshots name it", ["liveness", "durability", "no-confirmed-loss"];
     // Dedup and resend.
     PublishTwice, "publish-twice", "one publish in a hundred enters the queue twice", ["attempts-bound", "no-fresh-duplicate"];
-    ResendRenumbered, "resend-renumbered", "what is resent after a change of leader counts as new", ["attempts-bound", "no-fresh-duplicate"];
+    ResendRenumbered, "resend-renumbered", "what is resent after a change of leader counts as new", ["attempts-bound", "no-fresh-duplicate", "delivery-count"];
     FirstBatchLost, "first-batch-lost", "what a session proposes is not resent as long as nothing of it was applied", ["liveness"];
     NoResend, "no-resend", "what a dead leader was given is not proposed to the next one", ["liveness"];
     // Order.
@@ -156,7 +156,7 @@ planted! {
     DoorShut, "door-shut", "a node that has served fifty channels takes no more connections", ["liveness"];
     // Exchanges.
     HashNeedsWord, "hash-needs-word", "a `#` in a topic's pattern stands for one word at least", ["confirm-protocol", "no-confirmed-loss"];
-    AnyHeaderWillDo, "any-header-will-do", "a binding that wants all of its headers takes a message with one of them", ["no-phantom"];
+    AnyHeaderWillDo, "any-header-will-do", "a binding that wants all of its headers takes a message with one of them", ["no-phantom", "delay"];
     AlternateAlways, "alternate-always", "an alternate exchange also gets what a binding has taken", ["no-phantom"];
     NextExchangeTakesAll, "next-exchange-takes-all", "an exchange that is bound to another one gets all of its messages, whatever the binding asks for", ["no-phantom"];
     DelayIgnored, "delay-ignored", "a delayed exchange routes at once what is to come later", ["delay"];
@@ -219,7 +219,7 @@ planted! {
     PatienceSettles, "patience-settles", "a channel that has waited in vain for its last acks is closed as if all were well", ["settle-applied"];
     GapOfOne, "gap-of-one", "a queue takes a command although the one operation before it is missing", ["settle-applied", "confirm-protocol", "liveness"];
     AnyoneSettles, "anyone-settles", "a channel may settle a message that another one holds by now", ["settle-applied"];
-    BarrierUnderWay, "barrier-under-way", "a publish is routed behind a barrier that began before it arrived", ["no-confirmed-loss"];
+    BarrierUnderWay, "barrier-under-way", "a publish is routed behind a barrier that began before it arrived", ["no-confirmed-loss", "temporary-queue"];
     DeletedStaysOpen, "deleted-stays-open", "a node keeps a queue open if it learns from a snapshot that it was deleted", ["liveness"];
     FenceUncommitted, "fence-uncommitted", "a leader vouches for a new disk before a majority has its fence", ["replica-agreement", "committed-stays", "no-confirmed-loss"];
     LeadsUnwritten, "leads-unwritten", "a group's only voter sends entries of a term that its disk does not know yet", ["replica-agreement", "log-matching"];
@@ -250,7 +250,7 @@ planted! {
     LettersRoutedEarly, "letters-routed-early", "dead letters are routed by what their node knows, without a barrier", ["dead-letter", "no-confirmed-loss"];
     ReadOvertaken, "read-overtaken", "a channel takes its next events while a message is still being read from disk", ["publisher-order", "liveness"];
     OwnClock, "own-clock", "a replica applies a command at its own time of day, not at the one in the log", ["replica-agreement", "ttl"];
-    DeleteByName, "delete-by-name", "a late deletion of a queue takes away its successor of the same name", ["no-confirmed-loss", "temporary-queue"];
+    DeleteByName, "delete-by-name", "a late deletion of a queue takes away its successor of the same name", ["no-confirmed-loss", "temporary-queue", "liveness"];
     BoundTwice, "bound-twice", "a binding that was made twice goes on routing after it is removed", ["change-applied"];
     GroupsCountedAnew, "groups-counted-anew", "a node that reads a snapshot of the metadata numbers new queues on from the youngest that is left", ["replica-agreement", "liveness", "no-confirmed-loss"];
     HeldSeemsEmpty, "held-seems-empty", "a durable queue counts as empty for its deletion although consumers hold messages", ["change-applied", "no-confirmed-loss"];

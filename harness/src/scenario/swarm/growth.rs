@@ -25,6 +25,9 @@ const PACE: std::ops::Range<u64> = 400..1_200;
 /// What is left of the load when all have their places.
 const REST: Duration = Duration::from_secs(5);
 
+/// The steps without which no cluster grows.
+pub(super) const TAKES: [Kind; 2] = [Kind::AddMember, Kind::Grow];
+
 /// How a cluster gets its members.
 pub(super) struct Growth {
     /// The scenario as its founders begin it.
@@ -39,7 +42,7 @@ pub(super) struct Growth {
 /// file's own know nothing of it.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Option<Growth> {
     let mut rng = Pcg64::new(u128::from(seed), STREAM);
-    let may = swarm.growth && [Kind::AddMember, Kind::Grow].iter().all(|kind| swarm.faults.contains(kind));
+    let may = swarm.growth && TAKES.iter().all(|kind| swarm.faults.contains(kind));
     if !may || has_own_steps(scenario, swarm) || scenario.cluster.spares > 0 || rng.random_range(0..3) > 0 {
         return None;
     }

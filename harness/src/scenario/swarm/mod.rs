@@ -149,7 +149,7 @@ impl Checker<'_> {
             let help = "name some under `faults`, or leave it out for all".to_owned();
             self.problems.add(&at.span, "no fault is left to draw", "nothing here", Some(help));
         }
-        let grows = [Kind::AddMember, Kind::Grow].iter().all(|kind| kinds.contains(kind));
+        let grows = growth::TAKES.iter().all(|kind| kinds.contains(kind));
         if let Some(span) = span(growth).filter(|_| growth.or(false) && !grows && !combinations.or(false)) {
             let help = "allow `add-member` and `grow` among the faults, or leave `growth` out".to_owned();
             self.problems.add(span, "`growth` has no effect", "no node may join and get a vote", Some(help));
