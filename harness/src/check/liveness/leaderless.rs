@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren::platform::{GroupId, NodeId, Observation};
+use warren::platform::{GroupId, NodeId, Observation, Term};
 
 use super::standstill::{Health, UNNOTICED};
 use crate::{
@@ -23,7 +23,8 @@ struct Group {
     told: Position,
     /// Whether those who are left may count by others.
     unsure: bool,
-    leader: Option<NodeId>,
+    /// With its term.
+    leader: Option<(NodeId, Term)>,
     /// When it was first heard of, or lost its last leader.
     since: Position,
 }
@@ -64,7 +65,8 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
             EventKind::NodeUp { node } => drop(watch.up.insert(*node)),
             EventKind::NodeDown { node, .. } => {
                 watch.up.remove(node);
-                for group in groups.values_mut().filter(|group| group.leader == Some(*node)) {
+                for group in groups.values_mut().filter(|group| group.leader.is_some_and(|(leader, _)| leader == *node))
+                {
                     (group.leader, group.since) = (None, at);
                 }
             }
@@ -81,13 +83,17 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                         (group.voters, group.told, group.unsure) = ((index.0, voters.to_vec()), at, false);
                     }
                 }
-                Observation::BecameLeader { group: id, .. } => {
+                Observation::BecameLeader { group: id, term } => {
                     let Some(group) = groups.get_mut(id) else { continue };
+                    // A node that was held may find out late that it had won an earlier term.
+                    if group.leader.is_some_and(|(_, later)| later > *term) {
+                        continue;
+                    }
                     if let Some(witness) = watch.waits(*id, group, at) {
                         return (checked, Some(witness));
                     }
                     checked += u64::from(group.leader.is_none());
-                    (group.leader, group.unsure) = (Some(*node), false);
+                    (group.leader, group.unsure) = (Some((*node, *term)), false);
                 }
                 Observation::GroupClosed { group } => drop(groups.remove(group)),
                 _ => {}

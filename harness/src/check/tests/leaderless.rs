@@ -42,3 +42,13 @@ fn no_leader_is_owed_without_a_majority_nor_where_voters_had_just_changed() {
     blamed(powerless(3).up(N2).wait(BOUND_S + 1).up(N1).up(N3).tell(N1, leader(2)), false);
     blamed(powerless(1).up(N2).up(N3).wait(BOUND_S + 1).up(N1).tell(N1, leader(2)), false);
 }
+
+#[test]
+fn the_end_of_a_node_that_won_an_earlier_term_late_leaves_the_leader_in_place() {
+    let ends = |term| {
+        let led = powerless(3).up(N1).up(N2).up(N3).tell(N3, leader(3)).tell(N2, leader(term));
+        led.down(N2, NodeDown::Killed).wait(BOUND_S + 1).up(N2).tell(N1, leader(5))
+    };
+    blamed(ends(2), false);
+    blamed(ends(4), true);
+}
