@@ -97,6 +97,10 @@ impl Partition<'_> {
         if first.is_none() && !put_for_certain(ledger, attempt, proven) {
             return;
         }
+        // It may have expired at once, or wait behind others for ever: it shows nothing.
+        if first.is_none() && attempt.ttl.is_some() && self.blind_from.is_none() {
+            return;
+        }
         let published = attempt.published;
         self.push(published, proven, Operation::Add(value));
         match first {

@@ -239,6 +239,15 @@ fn a_message_with_a_time_to_live_of_its_own_may_leave_its_queue_unseen() {
 }
 
 #[test]
+fn a_message_that_may_have_expired_unseen_has_overtaken_nothing() {
+    let how = Publishing { client: ClientId(1), taken_by: None, ttl_ms: Some(1_000), delay_ms: None };
+    let short_lived = MessageId { publisher: how.client, ..m(2) };
+    let both = || published(how.clone(), story()).put(m(1)).put(short_lived);
+    both().accepted(QueueLinearizable);
+    both().ask(CON).got(CON, short_lived).rejected(QueueLinearizable, "when the first was still there");
+}
+
+#[test]
 fn a_dead_letter_may_have_gone_to_a_consumer_without_acks() {
     let unseen = |ttl_ms, no_ack| {
         let taker = EventKind::Subscribe { channel: CON, queue: OTHER, prefetch: 0, no_ack };
