@@ -8,9 +8,15 @@
 //! try again, or cannot even connect. If no confirm comes at all, the silence lasts for as long as anybody waited, for
 //! an outcome or, until the load stops, for a connection.
 
+mod watch;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use self::watch::ServiceWatch;
 use crate::Outcome;
+
+/// A shorter silence is worth no line on a page.
+pub(crate) const SILENCE_MIN_NS: u64 = 200_000_000;
 
 /// Whoever waited no longer than this when the load ended was not waiting for the faults to end with it.
 const PROMPT_NS: u64 = 1_000_000_000;

@@ -22,9 +22,9 @@ mod sweep;
 mod title;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
-pub use availability::{Attempt, Availability, Recovery, Service, Silence};
+pub use availability::{Attempt, Availability, Recovery, Service, ServiceWatch, Silence};
 pub use events::{
-    Channel, DiskSample, EventLog, LinkSample, Outcome, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled,
+    Channel, DiskSample, EventLog, Gaps, LinkSample, Outcome, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled,
 };
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;

@@ -154,6 +154,24 @@ pub(crate) fn owed_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> J
     Judgement::unless(checked, UNIT, broken)
 }
 
+/// All of it that a long history shows on its way: that, and what concerns messages which may then be forgotten.
+pub(crate) fn owed_so_far(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
+    let bound = nanos(config.liveness_bound);
+    let DuringFaults { checked, broken, .. } = DuringFaults::of(ledger, bound);
+    let (served, wronged) = owed_to_clients(ledger, bound);
+    Judgement::unless(checked + served, UNIT, broken.or(wronged))
+}
+
+/// How much of what clients were given, settled and lost was looked at, and the first that should not be.
+fn owed_to_clients(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+    let (given, stuck) = unsent(ledger, bound / ATTACH_PART);
+    // The whole bound: a command that is lost is sent again after a while, and may be lost again.
+    let (settled, lost) = unheeded(ledger, bound);
+    let (channels, parted) = parted(ledger);
+    let (taken, kept) = kept_for_ever(ledger);
+    (given + settled + channels + taken, stuck.or(lost).or(parted).or(kept))
+}
+
 /// What is owed during the faults too, and so however the run ends.
 struct DuringFaults {
     checked: u64,
@@ -236,14 +254,10 @@ impl Watch<'_, '_> {
     fn of_clients(&mut self, bound: u64) -> Option<Witness> {
         let ledger = self.ledger;
         let (knocked, shut) = admission(ledger, &self.running, self.due);
-        let (given, stuck) = unsent(ledger, bound / ATTACH_PART);
-        // The whole bound: a command that is lost is sent again after a while, and may be lost again.
-        let (settled, lost) = unheeded(ledger, bound);
-        let (channels, parted) = parted(ledger);
-        let (taken, kept) = kept_for_ever(ledger);
+        let (served, wronged) = owed_to_clients(ledger, bound);
         let (letters, unburied) = unburied(ledger, bound);
-        self.checked += knocked + given + settled + channels + taken + letters;
-        stuck.or(lost).or(parted).or(kept).or(shut).or(unburied)
+        self.checked += knocked + served + letters;
+        wronged.or(shut).or(unburied)
     }
 
     fn outcomes(&mut self) -> Option<Witness> {

@@ -6,8 +6,9 @@
 //!
 //! `queues` has what clients are promised, `raft` what the replicas' logs must show, `liveness` that everything works
 //! again after the faults, and `evidence` what all of them share. [`fifo`] is the bare algorithm below
-//! `queue-linearizable`.
+//! `queue-linearizable`. `along` judges a long history while it grows.
 
+mod along;
 pub(crate) mod evidence;
 pub mod fifo;
 mod liveness;
@@ -19,6 +20,8 @@ mod tests;
 
 use std::{collections::BTreeSet, time::Duration};
 
+pub(crate) use along::Along;
+pub use along::left_of;
 use evidence::{
     ledger::{Ledger, Position},
     verdict::Judgement,
@@ -32,7 +35,7 @@ use queues::{
 use raft::{durability, progress, quorum, replication};
 use serde::{Deserialize, Serialize};
 
-use crate::history::{EventKind, History, Publishing, QueueRules, Samples};
+use crate::history::{EventKind, History, Publishing, QueueRules};
 
 /// How often a client was given a lock while another believed to have it.
 pub(crate) fn lock_overlaps(history: &History) -> u64 {
@@ -249,6 +252,9 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
     let before = before.as_ref().map(Ledger::new);
     let forgetful = beyond.is_some() && ledger.forgetful_election();
     let judge = |&name: &Invariant| {
+        if let Some(violated) = found_before(history, name) {
+            return violated.clone();
+        }
         let excused = is_excused(name, forgetful);
         let owed = before.as_ref().filter(|_| excused);
         let mut open = false;
@@ -287,23 +293,12 @@ fn is_excused(name: Invariant, forgetful: bool) -> bool {
 
 /// The history before `at`.
 fn up_to(history: &History, at: Position) -> History {
-    History {
-        clients: history.clients.clone(),
-        queues: history.queues.clone(),
-        nodes: history.nodes.clone(),
-        locks: history.locks.clone(),
-        exchanges: history.exchanges.clone(),
-        rules: history.rules.clone(),
-        publishing: history.publishing.clone(),
-        skewed_clocks: history.skewed_clocks,
-        consumer_timeout_ms: history.consumer_timeout_ms,
-        body_max: history.body_max,
-        bodies: history.bodies.clone(),
-        stored_at_end: Vec::new(),
-        faults: history.faults.clone(),
-        events: history.events[..at].to_vec(),
-        samples: Samples::default(),
-    }
+    History { events: history.events[..at].to_vec(), forgotten: history.forgotten.clone(), ..history.without_events() }
+}
+
+/// The violation that a long run has found on its way, if it has.
+fn found_before(history: &History, name: Invariant) -> Option<&InvariantResult> {
+    history.forgotten.violated.iter().find(|result| result.name == name.name())
 }
 
 /// What a history shows that goes on afterwards. What is owed after the heal must be given its time, and is none of it.

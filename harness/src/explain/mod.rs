@@ -5,6 +5,7 @@
 //! prose of it.
 
 mod cause;
+mod excerpt;
 pub mod life;
 mod replicas;
 pub mod story;
@@ -26,6 +27,7 @@ use crate::{
     history::{ChannelId, ClientId, History, MessageId},
 };
 
+pub(crate) use self::excerpt::Excerpt;
 pub use self::{life::Life, replicas::Replica, story::Story};
 
 /// Messages that were received, as publisher and sequence, by their queue and their number there.

@@ -22,7 +22,7 @@ use super::{
     wording::{self, Named},
 };
 use crate::{
-    history::{EventKind, Nanos, NodeDown, nanos, recorder::Recorder},
+    history::{EventKind, History, Nanos, NodeDown, nanos, recorder::Recorder},
     scenario::{AdminAction, DrawnStep, DrawnTarget, Happening, Scenario, Target, Trigger, resolve},
     sim::{MachineId, World},
 };
@@ -120,6 +120,19 @@ impl Nemesis {
     pub fn begin(&mut self) {
         self.origin = Some(self.world.now());
         self.recorder.with(|history| self.watch.begin(history));
+    }
+
+    /// Takes the events so far from the recorder, once triggers have seen them. Call it between ticks.
+    pub(crate) fn release_history(&mut self) -> History {
+        self.recorder.with(|history| self.watch.look(history));
+        let batch = self.recorder.release();
+        self.watch.released(batch.events.len());
+        batch
+    }
+
+    /// What each fault is, in words, as far as that is known by now.
+    pub(crate) fn descriptions(&self) -> Vec<String> {
+        self.records.iter().map(|fault| fault.description.clone()).collect()
     }
 
     /// Ends what is over and begins what is due.

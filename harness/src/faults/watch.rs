@@ -46,6 +46,11 @@ impl Watch {
         }
     }
 
+    /// The history has lost so many events at its beginning, all of which were looked at.
+    pub(crate) fn released(&mut self, events: usize) {
+        self.seen -= events;
+    }
+
     /// Whether what the trigger waits for has come.
     pub fn came(&self, trigger: &Trigger) -> bool {
         match trigger {

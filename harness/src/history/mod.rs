@@ -3,7 +3,9 @@
 //! The order of events in a history is the order in which they happened; the simulation is single-threaded, so it is
 //! total. Checkers need nothing else.
 
+mod forgotten;
 pub mod recorder;
+pub(crate) mod spool;
 pub mod temporary;
 
 use std::time::Duration;
@@ -14,6 +16,9 @@ use warren::{
     platform::{NodeId, Observation},
     queue::Reason,
 };
+
+pub(crate) use self::forgotten::Allowed;
+pub use self::{forgotten::Forgotten, spool::Spool};
 
 /// Virtual nanoseconds since the start of the simulation; in what a run leaves, since the beginning of its load.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -478,6 +483,9 @@ pub struct History {
     /// For pictures only: no checker looks at them, and no file of the history holds them.
     #[serde(skip)]
     pub samples: Samples,
+    /// What is missing of a long run. Its file has all events.
+    #[serde(skip)]
+    pub forgotten: Forgotten,
 }
 
 /// Bytes on a node's disk.
@@ -511,6 +519,25 @@ pub struct Samples {
 }
 
 impl History {
+    /// What is known of the run apart from what happened in it.
+    pub(crate) fn without_events(&self) -> Self {
+        Self {
+            clients: self.clients.clone(),
+            queues: self.queues.clone(),
+            nodes: self.nodes.clone(),
+            locks: self.locks.clone(),
+            exchanges: self.exchanges.clone(),
+            rules: self.rules.clone(),
+            publishing: self.publishing.clone(),
+            skewed_clocks: self.skewed_clocks,
+            consumer_timeout_ms: self.consumer_timeout_ms,
+            body_max: self.body_max,
+            bodies: self.bodies.clone(),
+            faults: self.faults.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Counts time from `zero`, the beginning of the load, as the scenario does. What was before it stays in its order.
     pub(crate) fn count_from(&mut self, zero: Nanos) {
         for event in &mut self.events {

@@ -25,7 +25,8 @@ pub struct Recorder {
     milestones: Cell<Milestones>,
     /// Confirmed messages that no client has received yet.
     confirmed_unseen: RefCell<BTreeSet<MessageId>>,
-    seen: RefCell<BTreeSet<MessageId>>,
+    /// Publishes without an outcome that no client has received yet.
+    open_unseen: RefCell<BTreeSet<MessageId>>,
 }
 
 /// What a recorder asks of the world.
@@ -53,7 +54,7 @@ impl Recorder {
             progress: Cell::new(0),
             milestones: Cell::default(),
             confirmed_unseen: RefCell::default(),
-            seen: RefCell::default(),
+            open_unseen: RefCell::default(),
         }
     }
 
@@ -74,14 +75,16 @@ impl Recorder {
     /// never goes backwards in a history.
     pub fn record_at(&self, at: Nanos, kind: EventKind) {
         match &kind {
-            EventKind::PublishOutcome { message, outcome: PublishOutcome::Confirmed }
-                if !self.seen.borrow().contains(message) =>
-            {
-                self.confirmed_unseen.borrow_mut().insert(*message);
+            EventKind::Publish { message, .. } => drop(self.open_unseen.borrow_mut().insert(*message)),
+            EventKind::PublishOutcome { message, outcome } => {
+                let unseen = self.open_unseen.borrow_mut().remove(message);
+                if unseen && *outcome == PublishOutcome::Confirmed {
+                    self.confirmed_unseen.borrow_mut().insert(*message);
+                }
             }
             EventKind::Deliver { delivery, .. } | EventKind::GetReply { delivery: Some(delivery), .. } => {
                 if let Some(message) = delivery.message {
-                    self.seen.borrow_mut().insert(message);
+                    self.open_unseen.borrow_mut().remove(&message);
                     self.confirmed_unseen.borrow_mut().remove(&message);
                 }
             }
@@ -171,6 +174,15 @@ impl Recorder {
     /// Looks at the history so far.
     pub fn with<T>(&self, look: impl FnOnce(&History) -> T) -> T {
         look(&self.history.borrow())
+    }
+
+    /// Gives away the events whose place is certain, but for the last one: none may come before that.
+    pub(crate) fn release(&self) -> History {
+        let mut history = self.history.borrow_mut();
+        let given = self.settled.get().saturating_sub(1);
+        self.settled.set(self.settled.get() - given);
+        let rest = history.events.split_off(given);
+        History { events: std::mem::replace(&mut history.events, rest), ..history.without_events() }
     }
 
     /// The finished history; lets go of the world.

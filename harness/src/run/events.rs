@@ -7,11 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ferret_reports::{Channel, EventLog, Outcome, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
+use ferret_reports::{Channel, EventLog, Gaps, Outcome, Publish, Receipt, ReplicaEvent, ReplicaKind, Settled};
 use warren::platform::{GroupId, NodeId, Observation};
 
 use super::measure;
-use crate::history::{ChannelId, Delivery, Event, EventKind, History, MessageId, Nanos, QueueId, Settle};
+use crate::history::{ChannelId, Delivery, Event, EventKind, Forgotten, History, MessageId, Nanos, QueueId, Settle};
 
 /// Enough deliveries to tell one channel from another.
 const COMPARED_MAX: usize = 64;
@@ -35,6 +35,12 @@ pub fn event_log(history: &History) -> EventLog {
         reading.read(event);
     }
     number_messages(&mut reading);
+    let forgotten = &history.forgotten;
+    if forgotten.events > 0 {
+        count_forgotten(&mut reading, forgotten);
+        let (until_ns, events, service) = (forgotten.until.0, forgotten.events, forgotten.service.clone());
+        reading.log.gaps = Some(Gaps { until_ns, events, service });
+    }
     reading.log
 }
 
@@ -206,6 +212,24 @@ impl Reading {
             | Observation::Fatal { .. } => return,
         };
         self.replica(at, node, group, kind, what, more);
+    }
+}
+
+/// Adds to each numbering of messages how many of those up to it are forgotten.
+fn count_forgotten(reading: &mut Reading, forgotten: &Forgotten) {
+    for (group, numbers) in &forgotten.numbers {
+        let Some(&group) = reading.groups.get(group) else { continue };
+        let mut total = 0;
+        let mut spans = Vec::new();
+        for span in numbers.iter() {
+            spans.push((span, total));
+            total += span.end - span.start;
+        }
+        let rows = reading.log.replicas.iter_mut();
+        for row in rows.filter(|row| (row.group, row.kind) == (group, ReplicaKind::Enqueued)) {
+            let begun = &spans[..spans.partition_point(|(span, _)| span.start <= row.what)];
+            row.more = begun.last().map_or(0, |(span, before)| before + span.end.min(row.what + 1) - span.start);
+        }
     }
 }
 

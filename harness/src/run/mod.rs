@@ -2,6 +2,7 @@
 
 mod bare;
 mod cast;
+mod clerk;
 mod events;
 mod measure;
 mod nodes;
@@ -17,6 +18,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -39,9 +41,13 @@ pub(crate) use self::{
     stage::count_from,
     venue::Venue,
 };
+use self::{
+    clerk::{Clerk, Handover},
+    measure::Figures,
+};
 use crate::{
     check::{self, CheckConfig, Invariant},
-    history::History,
+    history::{History, Spool},
     progress::{Phase, Progress},
     scenario::{ClientKind, Scenario},
     search::thread_cpu,
@@ -59,7 +65,7 @@ pub struct RunOptions {
     pub sabotage: Option<Sabotage>,
     /// Runs with this client library, whatever the scenario says.
     pub client: Option<ClientKind>,
-    /// Keeps every event of the trace, for comparing two runs.
+    /// Keeps every event of the trace, for comparing two runs; unless there are more than `hold`.
     pub record_trace: bool,
     /// Ends the run so long after its load began, unjudged but for what is violated by then.
     pub until: Option<Duration>,
@@ -67,6 +73,10 @@ pub struct RunOptions {
     pub log: bool,
     /// Keeps every packet that goes over the wire.
     pub packets: bool,
+    /// From so many events on, the run is judged as it goes and forgets what is settled. `None`: it holds them all.
+    pub hold: Option<usize>,
+    /// A run that forgets events writes them all to a temporary file.
+    pub spool: bool,
 }
 
 /// What a run leaves.
@@ -79,9 +89,11 @@ pub struct RunOutput {
     /// The names of the machines that trace and packets speak of, by number.
     pub machines: Vec<String>,
     pub history: History,
+    /// All events, if asked for and `history` lacks some.
+    pub spool: Option<Spool>,
     /// What brokers said; empty unless asked for.
     pub log: Vec<LogLine>,
-    /// The processor time of the simulation's own thread, if the system tells.
+    /// The processor time of the threads that the run made, if the system tells.
     pub cpu: Option<Duration>,
 }
 
@@ -93,16 +105,49 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     scenario.sabotage = options.sabotage.or(scenario.sabotage);
     scenario.run.client = options.client.unwrap_or(scenario.run.client);
     let scenario = scenario.drawn_by_swarm(seed);
-    let played = release_of(&scenario)
-        .map_err(SimError::Release)
-        .and_then(|_| play_watched(scenario.clone(), seed, *options, stop, progress));
-    let (played, cpu) = played.unwrap_or_else(|error| (Played { failure: Some(error), ..Played::default() }, None));
+    let play = |handover| {
+        release_of(&scenario).map_err(SimError::Release)?;
+        play_watched(scenario.clone(), seed, *options, handover, stop, progress)
+    };
+    let (played, clerk, clerk_cpu) = match options.hold {
+        Some(hold) => with_clerk(&scenario, hold, options.spool, play),
+        None => (play(None), None, None),
+    };
+    let clerk = clerk.filter(|_| played.is_ok());
+    let (mut played, cpu) = played.unwrap_or_else(|error| (Played { failure: Some(error), ..Played::default() }, None));
     progress.enter(Phase::Judging);
-    let mut output = judge(&scenario, seed, options, played);
-    output.cpu = cpu;
+    let mut output = match clerk {
+        Some(clerk) => {
+            let (history, figures, spool) = clerk.finish(std::mem::take(&mut played.history));
+            RunOutput { spool, ..judge_with(&scenario, seed, options, Played { history, ..played }, figures) }
+        }
+        None => judge(&scenario, seed, options, played),
+    };
+    output.cpu = cpu.map(|cpu| cpu + clerk_cpu.unwrap_or_default());
     output.record.wall_seconds = began.elapsed().as_secs_f64();
     progress.enter(Phase::Done);
     output
+}
+
+/// Plays while a clerk waits for the events. Also the clerk, if it got any, and its processor time.
+fn with_clerk<T>(
+    scenario: &Scenario,
+    hold: usize,
+    spools: bool,
+    play: impl FnOnce(Option<Handover>) -> Result<T, SimError>,
+) -> (Result<T, SimError>, Option<Clerk>, Option<Duration>) {
+    let (handover, batches) = Handover::new(hold);
+    thread::scope(|scope| {
+        let serve = move || (Clerk::serve(&batches, scenario, spools), thread_cpu());
+        let clerk = match thread::Builder::new().name("clerk".to_owned()).spawn_scoped(scope, serve) {
+            Ok(clerk) => clerk,
+            Err(error) => return (Err(sim::no_thread(error)), None, None),
+        };
+        let played = play(Some(handover.clone()));
+        handover.close();
+        let (clerk, cpu) = clerk.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        (played, clerk, cpu)
+    })
 }
 
 /// Plays on a thread that can be left behind. So it borrows nothing: `stop` and `progress` are passed on.
@@ -110,6 +155,7 @@ fn play_watched(
     scenario: Scenario,
     seed: u64,
     options: RunOptions,
+    handover: Option<Handover>,
     stop: &AtomicBool,
     progress: &Progress,
 ) -> Result<(Played, Option<Duration>), SimError> {
@@ -121,7 +167,7 @@ fn play_watched(
     };
     let theirs = Arc::clone(&own);
     let simulate = move || {
-        let play = || stage::play(&scenario, seed, &options, &theirs.0, &theirs.1);
+        let play = || stage::play(&scenario, seed, &options, handover, &theirs.0, &theirs.1);
         if !options.log {
             return (play(), thread_cpu());
         }
@@ -187,6 +233,11 @@ pub(crate) fn names(scenario: &Scenario) -> History {
 }
 
 fn judge(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played) -> RunOutput {
+    let figures = Figures::of(&played.history, &played.roles);
+    judge_with(scenario, seed, options, played, figures)
+}
+
+fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played, mut figures: Figures) -> RunOutput {
     let history = played.history;
     let config = CheckConfig { liveness_bound: scenario.run.liveness };
     let mut record = blank_record(scenario, seed, options);
@@ -195,12 +246,12 @@ fn judge(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played) -
     record.faults = played.faults;
     record.chaos = played.chaos;
     record.virtual_seconds = history.events.last().map_or(0.0, |last| last.at.seconds());
-    record.messages = measure::messages(&history);
-    record.latency = measure::latency(&history);
+    record.messages = std::mem::take(&mut figures.messages);
+    record.latency = std::mem::take(&mut figures.latency);
     // Nodes that ran already are not looked into.
     let measured = !played.from_outside || !history.samples.disks.is_empty();
-    record.growth = measured.then(|| measure::growth(&history));
-    record.timeline = timeline::timeline(&history, &played.roles, record.latency.bucket_ns);
+    record.growth = measured.then(|| std::mem::take(&mut figures.growth));
+    record.timeline = std::mem::take(&mut figures.timeline);
     let asked = &scenario.expect.invariants | &scenario.expect.violated;
     let owed = played.owed.map_or_else(|| check::concerning(&history, &asked), <[_]>::to_vec);
     record.invariants = check::check(&history, &config, &owed);
@@ -212,8 +263,8 @@ fn judge(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played) -
     }
     let (panic, failure) = blame(scenario, &history, played.failure);
     record.invariants.extend(panic);
-    record.thresholds = verdict::thresholds(&scenario.expect, &record, &history);
-    record.sometimes = verdict::sometimes(&history, &scenario.expect.sometimes);
+    record.thresholds = verdict::thresholds(&scenario.expect, &record, &figures);
+    record.sometimes = verdict::sometimes(&figures, &scenario.expect.sometimes);
     // From outside, much of it goes unseen: that it was not noticed does not say that it never happened.
     record.sometimes.retain(|result| result.count > 0 || result.required || !played.from_outside);
     (record.verdict, record.reasons) =
@@ -234,7 +285,7 @@ fn judge(scenario: &Scenario, seed: u64, options: &RunOptions, played: Played) -
         record.reasons.insert(0, format!("the simulation failed: {error}"));
     }
     let Played { trace, packets, machines, log, .. } = played;
-    RunOutput { record, trace, packets, machines, history, log, cpu: None }
+    RunOutput { record, trace, packets, machines, history, spool: None, log, cpu: None }
 }
 
 /// Whose fault it is that a simulation could not go on: a broker's that fails an assertion of its own, which breaks a

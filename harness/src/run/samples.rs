@@ -15,6 +15,9 @@ use crate::{
 /// Half a second hides a short cut, ten milliseconds hold no more than a packet or two.
 const EVERY_NS: u64 = 50_000_000;
 
+/// Beyond so many rows, samples are joined: a long run has longer ones, with the sums and the peaks of its looks.
+const ROWS_MAX: usize = 200_000;
+
 /// Turns counters that only rise into what happened between two looks.
 pub struct Sampler {
     /// Per node, in the order of their ids.
@@ -55,6 +58,8 @@ impl Sampler {
         }
         let sample = now.0 / EVERY_NS - 1;
         self.due = (sample + 2) * EVERY_NS;
+        self.make_room();
+        let sample = sample * EVERY_NS / self.samples.every_ns;
         for (node, before) in self.disks.iter_mut().enumerate() {
             let disk = world.disk(self.nodes[node]).counters();
             let now = DiskSample {
@@ -112,8 +117,59 @@ impl Sampler {
         self.nodes.iter().map(stored).collect()
     }
 
-    pub fn finish(self) -> Samples {
+    pub fn finish(mut self) -> Samples {
+        self.join(1);
         self.samples
+    }
+
+    fn rows(&self) -> usize {
+        self.samples.disks.len() + self.samples.links.len()
+    }
+
+    fn make_room(&mut self) {
+        if self.rows() > ROWS_MAX {
+            self.join(1);
+            while self.rows() > ROWS_MAX / 2 && self.samples.every_ns < self.due {
+                self.join(2);
+            }
+        }
+    }
+
+    /// Makes samples so many times as long, with one row for each disk and each link in each.
+    fn join(&mut self, times: u64) {
+        let Samples { every_ns, disks, links } = &mut self.samples;
+        *every_ns *= times;
+        if *every_ns == EVERY_NS {
+            return;
+        }
+        disks.iter_mut().for_each(|disk| disk.sample /= times);
+        disks.sort_by_key(|disk| (disk.sample, disk.node));
+        disks.dedup_by(|later, disk| {
+            let same = (later.sample, later.node) == (disk.sample, disk.node);
+            if same {
+                *disk = DiskSample {
+                    syncs: disk.syncs + later.syncs,
+                    held: disk.held.max(later.held),
+                    slowed: disk.slowed + later.slowed,
+                    failed: disk.failed + later.failed,
+                    stored: disk.stored.max(later.stored),
+                    memory: disk.memory.max(later.memory),
+                    ..*disk
+                };
+            }
+            same
+        });
+        links.iter_mut().for_each(|link| link.sample /= times);
+        links.sort_by_key(|link| (link.sample, link.from, link.to));
+        links.dedup_by(|later, link| {
+            let same = (later.sample, later.from, later.to) == (link.sample, link.from, link.to);
+            if same {
+                link.sent += later.sent;
+                link.dropped += later.dropped;
+                link.delayed += later.delayed;
+            }
+            same
+        });
     }
 }
 
@@ -127,4 +183,30 @@ fn counts(links: impl IntoIterator<Item = LinkCounters>) -> Counts {
 
 fn index(position: usize) -> u32 {
     u32::try_from(position).expect("a handful of nodes")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_run_has_longer_samples_with_the_same_sums_and_peaks() {
+        let mut sampler = Sampler::new(&BTreeMap::new(), []);
+        let looks = ROWS_MAX as u64 * 2;
+        for look in 0..looks {
+            sampler.due = (look + 2) * EVERY_NS;
+            sampler.make_room();
+            let sample = look * EVERY_NS / sampler.samples.every_ns;
+            let stored = if look == 1_234 { 99 } else { 1 };
+            sampler.samples.disks.push(DiskSample { sample, syncs: 2, stored, ..DiskSample::default() });
+            sampler.samples.links.push(LinkSample { sample, from: 0, to: 1, sent: 3, dropped: 1, delayed: 0 });
+            assert!(sampler.rows() <= ROWS_MAX + 2);
+        }
+        let Samples { every_ns, disks, links } = sampler.finish();
+        assert_eq!(disks.len() as u64, (looks * EVERY_NS).div_ceil(every_ns));
+        assert_eq!(disks.iter().map(|disk| disk.syncs).sum::<u64>(), 2 * looks);
+        assert_eq!(links.iter().map(|link| link.sent + link.dropped).sum::<u64>(), 4 * looks);
+        let peak = disks.iter().find(|disk| disk.stored == 99).expect("the peak is kept");
+        assert_eq!(peak.sample, 1_234 * EVERY_NS / every_ns);
+    }
 }

@@ -13,7 +13,7 @@ use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult};
 use warren::platform::{Chaos, GroupId, LogIndex, NodeId, Observation};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{RunOptions, cast, nodes, samples::Sampler, timeline::ClientRole};
+use super::{RunOptions, cast, clerk::Handover, nodes, samples::Sampler, timeline::ClientRole};
 use crate::{
     check::Invariant,
     faults::{ClusterView, Nemesis},
@@ -68,8 +68,15 @@ pub struct Played {
 }
 
 /// Plays `scenario` on this thread, which must be one of [`crate::sim::run_isolated`].
-pub fn play(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> Played {
-    let mut stage = Stage::new(scenario, seed, options);
+pub(super) fn play(
+    scenario: &Scenario,
+    seed: u64,
+    options: &RunOptions,
+    handover: Option<Handover>,
+    stop: &AtomicBool,
+    progress: &Progress,
+) -> Played {
+    let mut stage = Stage { handover, ..Stage::new(scenario, seed, options) };
     let until = options.until.map_or(Nanos(u64::MAX), |until| Nanos(nanos(until)));
     let result = stage.play(StepLimits { stop, until, progress });
     let stopped = matches!(result, Ok(End::Stopped));
@@ -96,6 +103,8 @@ struct Stage {
     slowed: BTreeSet<NodeId>,
     roles: Vec<ClientRole>,
     sampler: Sampler,
+    /// Where the events go if they get too many.
+    handover: Option<Handover>,
 }
 
 /// The last applied index of every replica.
@@ -164,6 +173,7 @@ impl Stage {
             slowed: BTreeSet::new(),
             roles,
             sampler,
+            handover: None,
         }
     }
 
@@ -252,7 +262,19 @@ impl Stage {
                 self.nemesis.node_exited(*node);
             }
         }
+        self.hand_over();
         stepped
+    }
+
+    fn hand_over(&mut self) {
+        let held = self.recorder.with(|history| history.events.len());
+        let handover = self.handover.as_mut().filter(|handover| handover.is_due(held));
+        let (Some(handover), Some(zero)) = (handover, self.floor.load_began.get()) else { return };
+        let mut batch = self.nemesis.release_history();
+        batch.count_from(zero);
+        batch.faults = self.nemesis.descriptions();
+        handover.send(batch);
+        self.world.forget_trace();
     }
 
     fn note_slowed(&mut self) {

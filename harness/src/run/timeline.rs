@@ -14,37 +14,7 @@ pub struct ClientRole {
     pub role: &'static str,
 }
 
-/// The lanes of `history`. `bucket_ns` is that of the latency chart.
-pub fn timeline(history: &History, roles: &[ClientRole], bucket_ns: u64) -> Timeline {
-    let end = history.events.last().map_or(Nanos(0), |last| last.at);
-    let mut lanes = Lanes {
-        bucket_ns,
-        timeline: Timeline {
-            end_ns: end.0,
-            nodes: history.nodes.iter().map(ToString::to_string).collect(),
-            clients: roles
-                .iter()
-                .map(|role| ClientLane {
-                    name: role.name.clone(),
-                    role: role.role.into(),
-                    connections: Vec::new(),
-                    operations: Vec::new(),
-                })
-                .collect(),
-            ..Timeline::default()
-        },
-        groups: BTreeMap::from([(GroupId::META, "meta".to_owned())]),
-        leading: BTreeMap::new(),
-        down: BTreeMap::new(),
-        channels: BTreeMap::new(),
-    };
-    for event in &history.events {
-        lanes.see(event);
-    }
-    lanes.timeline
-}
-
-struct Lanes {
+pub(super) struct Lanes {
     bucket_ns: u64,
     timeline: Timeline,
     groups: BTreeMap<GroupId, String>,
@@ -55,7 +25,33 @@ struct Lanes {
 }
 
 impl Lanes {
-    fn see(&mut self, Event { at, kind }: &Event) {
+    /// `bucket_ns` is that of the latency chart.
+    pub(super) fn new(history: &History, roles: &[ClientRole], bucket_ns: u64) -> Self {
+        let lane = |role: &ClientRole| ClientLane {
+            name: role.name.clone(),
+            role: role.role.into(),
+            connections: Vec::new(),
+            operations: Vec::new(),
+        };
+        Self {
+            bucket_ns,
+            timeline: Timeline {
+                nodes: history.nodes.iter().map(ToString::to_string).collect(),
+                clients: roles.iter().map(lane).collect(),
+                ..Timeline::default()
+            },
+            groups: BTreeMap::from([(GroupId::META, "meta".to_owned())]),
+            leading: BTreeMap::new(),
+            down: BTreeMap::new(),
+            channels: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn finish(self, end: Nanos) -> Timeline {
+        Timeline { end_ns: end.0, ..self.timeline }
+    }
+
+    pub(super) fn see(&mut self, Event { at, kind }: &Event) {
         let at = *at;
         match kind {
             EventKind::ChannelOpened { client, channel, node, .. } => {

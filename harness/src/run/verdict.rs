@@ -6,15 +6,9 @@ use ferret_reports::{
     FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult,
     ThresholdResult, Verdict, grouped, size, violated,
 };
-use warren::platform::{GroupId, Observation};
 
-use crate::{
-    check,
-    history::{Connection, EventKind, History, Nanos, PublishOutcome},
-    scenario::{Comparison, Expect, Invariant, Limit, Metric, Quantile, Sometimes},
-};
-
-const SECOND_NS: u64 = 1_000_000_000;
+use super::measure::Figures;
+use crate::scenario::{Comparison, Expect, Invariant, Limit, Metric, Quantile, Sometimes};
 
 /// The verdict of one run, with its reasons. What must happen *sometimes* is judged over all seeds, not here.
 pub fn verdict(
@@ -84,65 +78,22 @@ pub fn of_a_part(expect: &Expect, invariants: &[InvariantResult]) -> (Verdict, V
 }
 
 /// How often each "sometimes" was reached.
-pub fn sometimes(history: &History, required: &BTreeSet<Sometimes>) -> Vec<SometimesResult> {
-    let mut counts = vec![0u64; Sometimes::ALL.len()];
-    let mut led: BTreeSet<GroupId> = BTreeSet::new();
-    let mut connected = BTreeSet::new();
-    let mut drain_began = false;
-    let mut count = |what: Sometimes| {
-        let position = Sometimes::ALL.iter().position(|known| *known == what).expect("ALL holds all");
-        counts[position] += 1;
+pub(super) fn sometimes(figures: &Figures, required: &BTreeSet<Sometimes>) -> Vec<SometimesResult> {
+    let result = |what: &Sometimes| SometimesResult {
+        name: what.name().into(),
+        required: required.contains(what),
+        count: figures.sometimes.get(what).copied().unwrap_or(0),
     };
-    for event in &history.events {
-        match &event.kind {
-            EventKind::PublishOutcome { outcome, .. } => match outcome {
-                PublishOutcome::Confirmed => {}
-                PublishOutcome::Nacked => count(Sometimes::Nacked),
-                PublishOutcome::Returned => count(Sometimes::Returned),
-                PublishOutcome::Unknown => count(Sometimes::UnknownOutcome),
-            },
-            EventKind::GetReply { delivery: None, .. } if !drain_began => count(Sometimes::GetEmpty),
-            EventKind::Deliver { delivery, .. } | EventKind::GetReply { delivery: Some(delivery), .. }
-                if delivery.redelivered =>
-            {
-                count(Sometimes::Redelivered);
-            }
-            EventKind::DrainBegan => drain_began = true,
-            EventKind::ChannelLost { reason, .. } if check::is_consumer_timeout(reason) => {
-                count(Sometimes::ConsumerTimeout);
-            }
-            EventKind::ChannelOpened { client, connection: Connection::New, .. }
-                if !drain_began && !connected.insert(*client) =>
-            {
-                count(Sometimes::Reconnected);
-            }
-            EventKind::Observed { observation, .. } => match observation {
-                Observation::BecameLeader { group, .. } if *group != GroupId::META && !led.insert(*group) => {
-                    count(Sometimes::LeaderChanged);
-                }
-                Observation::SnapshotInstalled { .. } => count(Sometimes::SnapshotInstalled),
-                Observation::Compacted { .. } => count(Sometimes::Compacted),
-                _ => {}
-            },
-            _ => {}
-        }
-    }
-    let overlaps = Sometimes::ALL.iter().position(|known| *known == Sometimes::LockOverlap).expect("ALL holds all");
-    counts[overlaps] = check::lock_overlaps(history);
-    Sometimes::ALL
-        .iter()
-        .zip(counts)
-        .map(|(what, count)| SometimesResult { name: what.name().into(), required: required.contains(what), count })
-        .collect()
+    Sometimes::ALL.iter().map(result).collect()
 }
 
 /// Each threshold of the scenario against what was measured.
-pub fn thresholds(expect: &Expect, record: &RunRecord, history: &History) -> Vec<ThresholdResult> {
-    let unwatched = super::measure::unwatched(history);
+pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &Figures) -> Vec<ThresholdResult> {
+    let unwatched = &figures.unwatched;
     let judge = |threshold: &crate::scenario::Threshold| {
         let (measured, held) = match (threshold.metric, threshold.limit) {
             (Metric::ThroughputMin, Limit::PerSecond(limit)) => {
-                let measured = throughput_min(history);
+                let measured = figures.throughput_min;
                 let held = measured.is_some_and(|measured| threshold.comparison.holds(f64::from(measured), limit));
                 (measured.map(|measured| format!("{measured}/s")), held)
             }
@@ -243,23 +194,6 @@ pub fn time(metric: Metric, latency: &Latency) -> Option<u64> {
         Metric::RecoveryMax => latency.confirm.filter(|_| latency.recovery_measured).map(|_| latency.recovery_max_ns),
         Metric::ThroughputMin | Metric::DiskMax | Metric::MemoryMax | Metric::QueueDepthMax => None,
     }
-}
-
-/// Confirms in the slowest whole second between the first publish and the end of the load.
-fn throughput_min(history: &History) -> Option<u32> {
-    let first = history.events.iter().find(|event| matches!(event.kind, EventKind::Publish { .. }))?.at;
-    let last = history.events.iter().find(|event| event.kind == EventKind::LoadStopped)?.at;
-    let seconds = usize::try_from((last.0 - first.0) / SECOND_NS).expect("a run is not that long");
-    let mut confirmed = vec![0u32; seconds];
-    let second = |at: Nanos| usize::try_from(at.0.checked_sub(first.0)? / SECOND_NS).ok();
-    for event in &history.events {
-        if let EventKind::PublishOutcome { outcome: PublishOutcome::Confirmed, .. } = event.kind
-            && let Some(count) = second(event.at).and_then(|second| confirmed.get_mut(second))
-        {
-            *count += 1;
-        }
-    }
-    confirmed.into_iter().min()
 }
 
 /// The invariants to judge: all of them. Which are required is the scenario's to say.

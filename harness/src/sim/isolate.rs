@@ -21,7 +21,7 @@ pub(super) fn builder(seed: u64) -> thread::Builder {
     thread::Builder::new().name(format!("simulation-{seed}")).stack_size(STACK_BYTES)
 }
 
-pub(super) fn no_thread(error: io::Error) -> SimError {
+pub(crate) fn no_thread(error: io::Error) -> SimError {
     SimError::Engine(format!("cannot start a thread: {error}"))
 }
 

@@ -45,6 +45,7 @@ pub use processor::ProcessorCounters;
 pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
 pub use watchdog::run_watched;
 pub use world::{ObservationSink, World, WorldConfig};
+pub(crate) use {isolate::no_thread, watchdog::waiting};
 
 /// A future of a process.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

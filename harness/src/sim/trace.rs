@@ -236,7 +236,7 @@ pub fn first_difference(first: &[TraceEvent], second: &[TraceEvent]) -> Option<D
 pub(super) struct Trace {
     hash: RefCell<Xxh3>,
     events: Cell<u64>,
-    recorded: Option<RefCell<Vec<TraceEvent>>>,
+    recorded: RefCell<Option<Vec<TraceEvent>>>,
 }
 
 impl Trace {
@@ -244,7 +244,7 @@ impl Trace {
         Self {
             hash: RefCell::new(Xxh3::new()),
             events: Cell::new(0),
-            recorded: (mode == TraceMode::Record).then(RefCell::default),
+            recorded: RefCell::new((mode == TraceMode::Record).then(Vec::new)),
         }
     }
 
@@ -258,8 +258,8 @@ impl Trace {
         record[24..].copy_from_slice(&event.b.to_le_bytes());
         self.hash.borrow_mut().update(&record);
         self.events.set(self.events.get() + 1);
-        if let Some(recorded) = &self.recorded {
-            recorded.borrow_mut().push(event);
+        if let Some(recorded) = &mut *self.recorded.borrow_mut() {
+            recorded.push(event);
         }
     }
 
@@ -270,6 +270,11 @@ impl Trace {
 
     /// Takes what was recorded; empty with [`TraceMode::HashOnly`].
     pub(super) fn take(&self) -> Vec<TraceEvent> {
-        self.recorded.as_ref().map(RefCell::take).unwrap_or_default()
+        self.recorded.borrow_mut().as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Drops what was recorded, and goes on as with [`TraceMode::HashOnly`].
+    pub(super) fn only_hash(&self) {
+        self.recorded.take();
     }
 }

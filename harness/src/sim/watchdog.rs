@@ -12,7 +12,7 @@ use std::{
     fs,
     sync::{
         Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
         mpsc::{self, RecvTimeoutError},
     },
     time::Duration,
@@ -54,7 +54,8 @@ pub fn run_watched<R: Send + 'static>(
     while ended.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
         meanwhile();
         let ticks = signs.ticks.load(Ordering::Relaxed);
-        waited = if ticks == ticks_seen { waited + LOOK_EVERY } else { Duration::ZERO };
+        let stands = ticks == ticks_seen && !signs.waits.load(Ordering::Relaxed);
+        waited = if stands { waited + LOOK_EVERY } else { Duration::ZERO };
         ticks_seen = ticks;
         if waited >= patience {
             return Err(signs.give_up(patience));
@@ -92,11 +93,21 @@ pub(super) fn ticked() {
     });
 }
 
+/// Waits for another thread, however long that takes.
+pub(crate) fn waiting<R>(wait: impl FnOnce() -> R) -> R {
+    show(|signs| signs.waits.store(true, Ordering::Relaxed));
+    let result = wait();
+    show(|signs| signs.waits.store(false, Ordering::Relaxed));
+    result
+}
+
 /// What a simulation's thread shows of itself.
 #[derive(Default)]
 struct Signs {
     thread: OnceLock<Option<Pid>>,
     ticks: AtomicU64,
+    /// It waits for another thread, between two ticks.
+    waits: AtomicBool,
     /// The label of the task that was polled last in this tick, or 0.
     polled: AtomicUsize,
     /// The words for each label from 1 on.

@@ -524,6 +524,11 @@ impl World {
         self.0.shared.trace.take()
     }
 
+    /// Keeps no event of the trace any more, only its hash.
+    pub(crate) fn forget_trace(&self) {
+        self.0.shared.trace.only_hash();
+    }
+
     /// Takes the packets that have departed so far, in the order of happening; empty unless [`WorldConfig::capture`].
     pub fn take_packets(&self) -> Vec<Packet> {
         self.0.shared.wire.borrow_mut().take_captured()

@@ -18,6 +18,7 @@ mod lapin_lockstep;
 mod leftovers;
 mod live;
 mod locks;
+mod long;
 mod machine;
 mod manual;
 mod membership;

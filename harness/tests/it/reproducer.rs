@@ -49,7 +49,7 @@ invariants = ["prefetch"]
 const KILL: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for = "500ms" },"#;
 
 /// The exit code and what was printed.
-fn ferret(args: &[&str]) -> (u8, String) {
+pub fn ferret(args: &[&str]) -> (u8, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let code = {
         let (out, err) = (&mut out, &mut err);

@@ -9,6 +9,8 @@ mod pack;
 
 pub(crate) use pack::Packed;
 
+use crate::Service;
+
 /// The events of one run, each table in order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EventLog {
@@ -25,6 +27,18 @@ pub struct EventLog {
     pub links: Vec<LinkSample>,
     /// The final drain found every queue empty: what was not received by then is lost.
     pub drained: bool,
+    /// `None`: all events are here.
+    pub gaps: Option<Gaps>,
+}
+
+/// What a long run has forgotten: events of messages that were received and settled, and of old log entries.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Gaps {
+    /// No event is missing from here on.
+    pub until_ns: u64,
+    pub events: u64,
+    /// What publishers met in the whole run.
+    pub service: Service,
 }
 
 /// One life of a client's AMQP channel.
@@ -90,7 +104,7 @@ pub struct ReplicaEvent {
     pub kind: ReplicaKind,
     /// The log index or the message's number that it speaks of; 0 if of none.
     pub what: u64,
-    /// The term, or for messages the owning node's index.
+    /// The term; for messages the owning node's index, or how many of those numbered so far are forgotten.
     pub more: u64,
 }
 

@@ -23,8 +23,8 @@ const NAMED_MAX: usize = 60;
 pub(super) fn map(run: &RunRecord, log: &EventLog) -> String {
     let received = log.received();
     let mut out = String::from("<section id=losses>");
-    let confirmed =
-        log.publishes.iter().filter(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _)))).count();
+    let here = log.publishes.iter().filter(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _))));
+    let confirmed = if log.gaps.is_some() { run.messages.confirmed } else { here.count() as u64 };
     let lost: Vec<usize> = (0..log.publishes.len()).filter(|row| log.is_lost(*row, &received)).collect();
     let until = if log.drained { "" } else { " The final drain did not finish: some may still be in their queue." };
     let broken =
@@ -38,19 +38,20 @@ pub(super) fn map(run: &RunRecord, log: &EventLog) -> String {
         let _ = write!(
             out,
             "<h3>No confirmed message was lost</h3><p class=caption>{} confirmed, every one received at least once.{until}</p>",
-            count(confirmed as u64)
+            count(confirmed)
         );
     } else {
         let _ = write!(
             out,
             "<h3>{} of {} confirmed were never received</h3>",
             some(lost.len(), "message"),
-            count(confirmed as u64)
+            count(confirmed)
         );
         if !log.drained {
             let _ = write!(out, "<p class=caption>{until}</p>");
         }
-        for (queue, name) in log.queues.iter().enumerate() {
+        // Where in a queue they were, only all of its messages show.
+        for (queue, name) in log.queues.iter().enumerate().filter(|_| log.gaps.is_none()) {
             strip(&mut out, log, queue as u32, name, &received);
         }
         let _ = write!(out, "<p class=named>{}", names_of(run, log, &lost));
@@ -182,13 +183,17 @@ fn replicas(out: &mut String, run: &RunRecord, log: &EventLog) {
         }
     }
     found.retain(|(group, _), _| *group > 0);
+    let since = log.gaps.as_ref().map_or(0, |gaps| gaps.until_ns);
+    found.values_mut().for_each(|replica| replica.cuts.retain(|cut| cut.at_ns >= since));
     if found.is_empty() {
         return;
     }
-    out.push_str(
+    let when = if since == 0 { "on the way".to_owned() } else { format!("from {} on", instant(since)) };
+    let _ = write!(
+        out,
         "<h4>Per replica</h4><div class=scroll><table><thead><tr><th scope=col>Queue</th><th scope=col>Replica</th><th \
          scope=col class=r>Log reaches</th><th scope=col class=r>Durable</th><th scope=col class=r>Applied</th><th \
-         scope=col>What its log lost on the way</th></tr></thead><tbody>",
+         scope=col>What its log lost {when}</th></tr></thead><tbody>"
     );
     for ((group, node), replica) in &found {
         let mut lost: Vec<String> = replica

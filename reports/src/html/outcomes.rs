@@ -43,7 +43,10 @@ pub(super) fn ledger(run: &RunRecord, log: &EventLog) -> String {
     }
     let open = |outcome| matches!(outcome, None | Some((Outcome::Unknown, _)));
     let mut unknown: Vec<usize> = (0..log.publishes.len()).filter(|row| open(log.publishes[*row].outcome)).collect();
-    if unknown.is_empty() {
+    // Only what was received is forgotten.
+    let here = unknown.iter().filter(|row| log.publishes[**row].outcome.is_some()).count() as u64;
+    let forgotten = log.gaps.as_ref().map_or(0, |_| run.messages.unknown.saturating_sub(here));
+    if unknown.is_empty() && forgotten == 0 {
         return "<section id=unknown><h3>No outcome stayed unknown</h3><p class=caption>Every publish was confirmed, \
                 refused or returned.</p></section>\n"
             .to_owned();
@@ -59,12 +62,13 @@ pub(super) fn ledger(run: &RunRecord, log: &EventLog) -> String {
     // What may be missing comes first.
     unknown.sort_by_key(|row| Reverse(fate(*row)));
     let mut counts: BTreeMap<Fate, u64> = BTreeMap::new();
+    counts.extend((forgotten > 0).then_some((Fate::Received, forgotten)));
     for row in &unknown {
         *counts.entry(fate(*row)).or_default() += 1;
     }
     let mut out = format!(
         "<section id=unknown><h3>{} unknown, and how each resolved</h3><ul class=tally>",
-        some(unknown.len(), "outcome")
+        some(unknown.len() + forgotten as usize, "outcome")
     );
     for (fate, n) in &counts {
         let (tone, words) = fate.words();

@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 use crate::{
     Attempt, EventLog, Outcome, Recovery, RunRecord, Service, Silence,
+    availability::SILENCE_MIN_NS,
     escape::html,
     quantity::{duration, instant},
 };
 
 /// Only the longest silences are listed.
 const SILENCES_MAX: usize = 8;
-/// A silence is worth a line from this length on, and from so many times the usual confirm latency on.
-const SILENCE_MIN_NS: u64 = 200_000_000;
+/// A silence is worth a line from so many times the usual confirm latency on.
 const SILENCE_LATENCIES: u64 = 5;
 
 /// A silence of one queue.
@@ -29,6 +29,9 @@ impl QueueSilence {
 
 /// The rule is that of the thresholds.
 fn service(run: &RunRecord, log: &EventLog) -> Service {
+    if let Some(gaps) = &log.gaps {
+        return gaps.service.clone();
+    }
     let attempts = log.publishes.iter().map(|publish| {
         (publish.queue, Attempt { client: publish.client, at_ns: publish.at_ns, outcome: publish.outcome })
     });

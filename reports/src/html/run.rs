@@ -9,11 +9,11 @@ use super::{
     tables, tone, witness,
 };
 use crate::{
-    EventLog, InvariantVerdict, RunRecord,
+    EventLog, Gaps, InvariantVerdict, RunRecord,
     escape::{html, json_in_script},
     events::Packed,
     finding,
-    quantity::{count, seconds, speed},
+    quantity::{count, duration, instant_short, seconds, speed},
 };
 
 /// The run's number in the ids of its page.
@@ -37,6 +37,9 @@ impl Events {
             .collect();
         let mut layout = packed.layout;
         layout["silences"] = json!(silences);
+        if let Some(gaps) = &log.gaps {
+            layout["gaps"] = coarse(run, gaps);
+        }
         Self {
             losses: losses::map(run, log),
             outcomes: outcomes::ledger(run, log),
@@ -48,6 +51,24 @@ impl Events {
             ),
         }
     }
+}
+
+/// What the charts show of the time with gaps: the record's buckets.
+fn coarse(run: &RunRecord, gaps: &Gaps) -> serde_json::Value {
+    let buckets = run.latency.buckets.iter().map(|bucket| {
+        let confirm = bucket.confirm.map(|confirm| [confirm.p50_ns, confirm.p99_ns, confirm.max_ns]);
+        json!([bucket.published, bucket.confirmed, bucket.delivered, confirm])
+    });
+    let words = format!(
+        "This run is long. Up to {}, the page lacks {} events of messages that were received and settled, and of old \
+         log entries. All of them were judged and counted. There, confirms and throughput are drawn in steps of {}, and \
+         what is pale shows only the events that are left. With --hold all, a page has every event.",
+        instant_short(gaps.until_ns),
+        count(gaps.events),
+        duration(run.latency.bucket_ns)
+    );
+    let buckets: Vec<_> = buckets.collect();
+    json!({ "until": gaps.until_ns, "every": run.latency.bucket_ns, "buckets": buckets, "words": words })
 }
 
 /// The body of the page.
@@ -227,7 +248,6 @@ fn invariants_title(run: &RunRecord) -> String {
 }
 
 fn phases_in_words(run: &RunRecord) -> String {
-    use crate::quantity::instant_short;
     let timeline = &run.timeline;
     let mut parts = Vec::new();
     for (at, what) in [

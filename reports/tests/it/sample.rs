@@ -190,6 +190,7 @@ pub(crate) fn events() -> EventLog {
     };
     let replica = |at, node, kind, what, more| ReplicaEvent { at_ns: ms(at), node, group: 1, kind, what, more };
     EventLog {
+        gaps: None,
         queues: vec!["orders".into()],
         groups: vec!["meta".into(), "orders".into()],
         channels: vec![Channel { client: 0, node: 1 }, Channel { client: 2, node: 2 }],

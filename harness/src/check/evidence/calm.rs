@@ -19,7 +19,8 @@ pub(crate) struct Calm {
 }
 
 impl Calm {
-    pub(crate) fn new(history: &History) -> Self {
+    /// If the history `goes_on`, a node that is down may come back.
+    pub(crate) fn new(history: &History, goes_on: bool) -> Self {
         let mut calm = Self::default();
         let mut faults: BTreeMap<u32, (u64, Vec<Victim>)> = BTreeMap::new();
         let mut down: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -54,7 +55,7 @@ impl Calm {
             all.push((began, u64::MAX));
         }
         // The others get over who never comes back, unless a majority is gone.
-        let for_good = down.len() * 2 >= history.nodes.len();
+        let for_good = goes_on || down.len() * 2 >= history.nodes.len();
         for (node, since) in down {
             calm.harm([Victim::Node(node)], (since, u64::MAX));
             all.push((since, if for_good { u64::MAX } else { since }));
@@ -128,7 +129,7 @@ mod tests {
 
     fn calm(events: Vec<(u64, EventKind)>) -> Calm {
         let events = events.into_iter().map(|(at, kind)| Event { at: Nanos(at), kind }).collect();
-        Calm::new(&History { events, nodes: vec![N1, N2, NodeId(3)], ..History::default() })
+        Calm::new(&History { events, nodes: vec![N1, N2, NodeId(3)], ..History::default() }, false)
     }
 
     #[test]

@@ -172,6 +172,8 @@ pub(crate) struct BeyondRecovery {
 
 pub(crate) struct Ledger<'h> {
     pub(crate) history: &'h History,
+    /// More will happen: what is missing may still come.
+    pub(crate) goes_on: bool,
     /// In order of publish.
     pub(crate) attempts: Vec<Attempt>,
     /// The first copy of each.
@@ -215,6 +217,7 @@ impl<'h> Ledger<'h> {
     pub(crate) fn new(history: &'h History) -> Self {
         let mut ledger = Self {
             history,
+            goes_on: false,
             attempts: Vec::new(),
             by_id: BTreeMap::new(),
             sightings: Vec::new(),
@@ -260,6 +263,16 @@ impl<'h> Ledger<'h> {
             ledger.take(at, &event.kind, &mut pass);
         }
         ledger
+    }
+
+    /// Of a history that goes on.
+    pub(crate) fn of_a_part(history: &'h History) -> Self {
+        Self { goes_on: true, ..Self::new(history) }
+    }
+
+    /// Whether events around `at` may have been forgotten. All were judged before that.
+    pub(crate) fn among_gaps(&self, at: Position) -> bool {
+        at < self.history.forgotten.gaps_end
     }
 
     fn publish(&mut self, publish: Attempt) {
@@ -483,14 +496,14 @@ impl<'h> Ledger<'h> {
         self.tape.get_or_init(|| Tape::new(self))
     }
 
-    /// When whom a fault may have harmed. Made when the first checker asks for it.
     /// What clients received after others had had no room for it: see [`unseen`].
     pub(crate) fn declined(&self) -> &BTreeMap<usize, Decliner> {
         self.declined.get_or_init(|| unseen::declined(self))
     }
 
+    /// When whom a fault may have harmed. Made when the first checker asks for it.
     pub(crate) fn calm(&self) -> &Calm {
-        self.calm.get_or_init(|| Calm::new(self.history))
+        self.calm.get_or_init(|| Calm::new(self.history, self.goes_on))
     }
 
     /// From when on nothing can be asked of the cluster, if so, because a majority was lost.

@@ -34,8 +34,8 @@ pub(crate) struct QueueTape<'h> {
     pub(crate) whole: bool,
     /// Why it ends early.
     pub(crate) broken: Option<String>,
-    entries: Vec<Entry>,
-    first: u64,
+    /// By index, in order.
+    entries: Vec<(u64, Entry)>,
 }
 
 /// All queues, and what nodes sent to clients.
@@ -61,30 +61,20 @@ impl<'h> Tape<'h> {
             };
             match *what {
                 Observation::Delivered { .. } => tape.deliveries.push(Fact { at, node, what }),
-                Observation::Enqueued { group, .. }
-                | Observation::ConsumerAttached { group, .. }
-                | Observation::ConsumerDetached { group, .. }
-                | Observation::Revoked { group, .. }
-                | Observation::QueueEnded { group }
-                | Observation::Assigned { group, .. }
-                | Observation::Requeued { group, .. }
-                | Observation::Unseen { group, .. }
-                | Observation::ConsumerLimited { group, .. }
-                | Observation::GivenUp { group, .. }
-                | Observation::Ranked { group, .. }
-                | Observation::Settled { group, .. } => {
-                    open.entry((node, group)).or_default().push(Fact { at, node, what });
-                }
                 Observation::Applied { group, index, term, hash, .. } if group != GroupId::META => {
                     let mut facts = open.remove(&(node, group)).unwrap_or_default();
                     facts.push(Fact { at, node, what });
                     let entry = Entry { term: term.0, hash };
-                    tape.queues.entry(group).or_default().apply(index.0, entry, facts);
+                    tape.queues.entry(group).or_default().apply(index.0, entry, facts, ledger.among_gaps(at));
                 }
                 Observation::SnapshotInstalled { group, .. } | Observation::GroupClosed { group } => {
                     open.remove(&(node, group));
                 }
-                _ => {}
+                _ => {
+                    if let Some(group) = group_of_fact(what) {
+                        open.entry((node, group)).or_default().push(Fact { at, node, what });
+                    }
+                }
             }
         }
         tape
@@ -100,22 +90,44 @@ impl<'h> Tape<'h> {
 }
 
 impl<'h> QueueTape<'h> {
-    fn apply(&mut self, index: u64, entry: Entry, facts: Vec<Fact<'h>>) {
+    /// `among_gaps`: entries before this one may have been forgotten.
+    fn apply(&mut self, index: u64, entry: Entry, facts: Vec<Fact<'h>>, among_gaps: bool) {
         if self.broken.is_some() {
             return;
         }
-        if self.entries.is_empty() {
-            self.first = index;
-            self.whole = index == 1;
-        }
-        let next = self.first + self.entries.len() as u64;
-        if index == next {
-            self.entries.push(entry);
+        self.whole |= self.entries.is_empty() && index == 1;
+        let next = self.entries.last().map_or(index, |(last, _)| last + 1);
+        if index == next || index > next && among_gaps {
+            self.entries.push((index, entry));
             self.facts.extend(facts);
         } else if index > next {
             self.broken = Some(format!("no replica reported what entries {next} to {} did", index - 1));
-        } else if index.checked_sub(self.first).is_some_and(|at| self.entries[at as usize] != entry) {
+        } else if self.entry(index).is_some_and(|known| known != entry) {
             self.broken = Some(format!("replicas applied different entries at {index}"));
         }
+    }
+
+    fn entry(&self, index: u64) -> Option<Entry> {
+        let place = self.entries.binary_search_by_key(&index, |(index, _)| *index).ok()?;
+        Some(self.entries[place].1)
+    }
+}
+
+/// The queue, if the observation says what an entry did there.
+pub(crate) fn group_of_fact(observation: &Observation) -> Option<GroupId> {
+    match *observation {
+        Observation::Enqueued { group, .. }
+        | Observation::ConsumerAttached { group, .. }
+        | Observation::ConsumerDetached { group, .. }
+        | Observation::Revoked { group, .. }
+        | Observation::QueueEnded { group }
+        | Observation::Assigned { group, .. }
+        | Observation::Requeued { group, .. }
+        | Observation::Unseen { group, .. }
+        | Observation::ConsumerLimited { group, .. }
+        | Observation::GivenUp { group, .. }
+        | Observation::Ranked { group, .. }
+        | Observation::Settled { group, .. } => Some(group),
+        _ => None,
     }
 }

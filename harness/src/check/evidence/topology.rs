@@ -334,7 +334,7 @@ fn taken(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
             }
         }
         if lives.peek().is_some() || ledger.is_deleted(*group) {
-            taken += last.saturating_sub(settled);
+            taken += ledger.history.forgotten.count_left(*group, 0, last).saturating_sub(settled);
         }
     }
     Some(taken)

@@ -81,6 +81,10 @@ impl Judgement {
         Self { cases: cases as u64, ..self }
     }
 
+    pub(crate) fn checked(&self) -> u64 {
+        self.checked
+    }
+
     pub(crate) fn is_violated(&self) -> bool {
         matches!(self.outcome, Outcome::Violated(_))
     }
@@ -100,8 +104,10 @@ impl Judgement {
     }
 
     pub(crate) fn into_result(self, name: Invariant, ledger: &Ledger<'_>) -> InvariantResult {
+        let before = ledger.history.forgotten.checked.get(name.name()).copied().unwrap_or(0);
+        let checked = self.checked.saturating_add_signed(before);
         let (verdict, explanation, witness) = match self.outcome {
-            Outcome::Holds(_) if self.checked == 0 => (InvariantVerdict::Vacuous, None, Vec::new()),
+            Outcome::Holds(_) if checked == 0 => (InvariantVerdict::Vacuous, None, Vec::new()),
             Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
             Outcome::Violated(witness) => {
                 let events = ledger.tell(&witness);
@@ -115,7 +121,7 @@ impl Judgement {
             promise: name.describe().to_owned(),
             verdict,
             required: true,
-            checked: self.checked,
+            checked,
             unit: self.unit.to_owned(),
             lost: (verdict == InvariantVerdict::Violated).then(|| name.lost(self.cases)),
             explanation,

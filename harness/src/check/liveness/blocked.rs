@@ -100,8 +100,8 @@ fn empty(ledger: &Ledger<'_>) -> Vec<(u64, u64)> {
         let mut last = 0;
         for fact in &tape.facts {
             let change = match *fact.what {
-                Observation::Enqueued { last: up_to, .. } => {
-                    up_to.saturating_sub(std::mem::replace(&mut last, up_to)) as i64
+                Observation::Enqueued { group, last: up_to } => {
+                    ledger.history.forgotten.count_left(group, std::mem::replace(&mut last, up_to), up_to) as i64
                 }
                 Observation::Settled { .. } => -1,
                 _ => continue,

@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use warren::platform::{GroupId, NodeId, Observation};
+use warren::platform::{GroupId, NodeId, Observation, Term};
 
 use crate::{
     check::evidence::{
@@ -35,7 +35,7 @@ struct Due {
 /// How many queues had to let go of a node that is down, and the first that did not.
 pub(crate) fn held_by_the_gone(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let dues = dues(ledger, bound.max(GIVE_UP_MIN));
-    let witness = dues.iter().find_map(|due| {
+    let witness = dues.iter().filter(|due| !ledger.among_gaps(due.at)).find_map(|due| {
         let tape = ledger.tape().queues.get(&due.group).filter(|tape| tape.whole && tape.broken.is_none())?;
         let (what, assigned) = kept(tape, due)?;
         let sentence = format!(
@@ -54,6 +54,7 @@ pub(crate) fn held_by_the_gone(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<
 fn dues(ledger: &Ledger<'_>, bound: u64) -> Vec<Due> {
     let mut down: BTreeMap<NodeId, Position> = BTreeMap::new();
     let mut leaders: BTreeMap<GroupId, (NodeId, Position)> = BTreeMap::new();
+    let mut terms: BTreeMap<GroupId, Term> = BTreeMap::new();
     let mut slowed: BTreeSet<NodeId> = BTreeSet::new();
     let mut settled: BTreeMap<(GroupId, NodeId), Position> = BTreeMap::new();
     let mut dues = Vec::new();
@@ -69,8 +70,13 @@ fn dues(ledger: &Ledger<'_>, bound: u64) -> Vec<Due> {
                 slowed.remove(node);
                 leaders.values_mut().filter(|(leader, _)| leader == node).for_each(|(_, led)| *led = at);
             }
-            EventKind::Observed { node, observation: Observation::BecameLeader { group, .. } } => {
-                leaders.insert(*group, (*node, at));
+            EventKind::Observed { node, observation: Observation::BecameLeader { group, term } } => {
+                // A node that was held may find out late that it had won an earlier term.
+                let latest = terms.entry(*group).or_default();
+                if *term >= *latest || !leaders.contains_key(group) {
+                    *latest = *term;
+                    leaders.insert(*group, (*node, at));
+                }
             }
             EventKind::Observed { node, observation: Observation::SteppedDown { group, .. } } => {
                 leaders.retain(|of, (leader, _)| of != group || leader != node);

@@ -102,7 +102,12 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         if ledger.topology.explains(reason, channel.client, at) {
             continue;
         }
-        if reason.contains(BEHIND) && catches_up(&ledger.history.events[at..], channel.node) {
+        // Whether a node catches up, only the end shows.
+        let excused = match reason.contains(BEHIND) {
+            true => ledger.goes_on || catches_up(&ledger.history.events[at..], channel.node),
+            false => ledger.among_gaps(at),
+        };
+        if excused {
             continue;
         }
         let now = event.at.0;

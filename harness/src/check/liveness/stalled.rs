@@ -73,7 +73,7 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
             Observation::SteppedDown { group, .. } | Observation::GroupClosed { group } => {
                 led.remove(&(node, group));
             }
-            Observation::Appended { group, index, .. } => {
+            Observation::Appended { group, index, .. } if !ledger.among_gaps(at) => {
                 if let Some(leading) = led.get_mut(&(node, group)) {
                     leading.last = index.0;
                     leading.waiting.get_or_insert((index.0, at));

@@ -126,7 +126,7 @@ pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                 let client = Victim::Client(through.client);
                 if health.is_well(through.node, group) && !health.harms(client) {
                     queue.trust(&health, group);
-                    queue.waiting.get_or_insert(at);
+                    queue.waiting = queue.waiting.or(Some(at).filter(|at| !ledger.among_gaps(*at)));
                 }
             }
             _ => {}

@@ -81,9 +81,10 @@ pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
         // Where one consumer is served at a time, the others wait for that one's end.
         let in_turn = !ledger.rules_of(group).single_active;
         for fact in &tape.facts {
-            mirror.take(fact, &priorities);
+            mirror.take(ledger, fact, &priorities);
             // Whoever is the active one has credit if all have.
             if let Observation::Applied { .. } = fact.what
+                && !ledger.among_gaps(fact.at)
                 && (in_turn || mirror.hungry.len() == mirror.consumers.len())
             {
                 mirrored.checked += 1;
@@ -114,6 +115,7 @@ pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
         for fact in &tape.facts {
             if let Observation::Assigned { message, owner, channel, consumer: Some(_), .. } = *fact.what
                 && let Some(served) = priorities.of(owner, channel)
+                && !ledger.among_gaps(fact.at)
             {
                 checked += 1;
                 if let Some(&(Some(higher), _, other)) = mirror.hungry.last()
@@ -131,18 +133,18 @@ pub(crate) fn consumer_priority(ledger: &Ledger<'_>) -> Judgement {
                     return Judgement::violated(checked, UNIT, Witness { sentence, events });
                 }
             }
-            mirror.take(fact, &priorities);
+            mirror.take(ledger, fact, &priorities);
         }
     }
     Judgement::holds(checked, UNIT)
 }
 
 impl Mirror {
-    fn take(&mut self, fact: &Fact<'_>, priorities: &Priorities) {
+    fn take(&mut self, ledger: &Ledger<'_>, fact: &Fact<'_>, priorities: &Priorities) {
         let since = fact.at;
         match *fact.what {
-            Observation::Enqueued { last, .. } => {
-                self.ready.extend(self.last + 1..=last);
+            Observation::Enqueued { group, last } => {
+                self.ready.extend(ledger.history.forgotten.left(group, self.last, last));
                 self.last = self.last.max(last);
             }
             Observation::ConsumerAttached { owner, channel, consumer, prefetch, .. } => {
@@ -172,7 +174,9 @@ impl Mirror {
                 self.release(message);
                 self.held.insert(message, Holder { node: owner, channel, consumer, since });
                 if let Some(consumer) = consumer {
-                    self.serve((owner, channel, consumer), message, since);
+                    if !ledger.among_gaps(since) {
+                        self.serve((owner, channel, consumer), message, since);
+                    }
                     self.update((owner, channel, consumer), 1);
                 }
             }

@@ -53,7 +53,7 @@ pub(crate) fn unreclaimed(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witne
         }
     }
     let each = body_max + ENVELOPE_BYTES;
-    let messages = numbered.values().sum::<u64>().max(ledger.attempts.len() as u64);
+    let messages = numbered.values().sum::<u64>().max(ledger.attempts.len() as u64 + history.forgotten.copies);
     let queues = numbered.len().max(1) as u64;
     let kept = (messages * each).min((QUEUE_BYTES_MAX + QUEUE_BODIES_MAX * each) * queues);
     let fresh = settled_lately.into_values().max().unwrap_or(0);

@@ -116,7 +116,8 @@ fn against_its_condition(
         }
         None
     })?;
-    let (name, messages) = (ledger.group(group), last.saturating_sub(settled));
+    let messages = ledger.history.forgotten.count_left(group, 0, last).saturating_sub(settled);
+    let name = ledger.group(group);
     let mut forbidden = None;
     for asked in ledger.topology.under_way(ended) {
         let Change::DeleteQueue { queue, if_empty, if_unused } = asked.change else { continue };

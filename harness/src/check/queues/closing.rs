@@ -60,6 +60,7 @@ pub(crate) fn forgotten_acks(
                 let applied = heard.entry(given.group);
                 let applied = *applied.or_insert_with(|| applied_before(ledger, paired.node, given.group, *closed));
                 !ledger.is_deleted(given.group)
+                    && !ledger.among_gaps(*closed)
                     && entry_of(ledger, given.group, end).is_some_and(|index| applied < index)
             };
             if end.at > *closed || by_own_end || unheard() {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::{
     check::evidence::{
         ledger::{Ledger, Sighting},
-        verdict::{Judgement, Witness},
+        verdict::{Judgement, Witness, seconds},
     },
-    history::{ClientId, PublishOutcome, QueueId},
+    history::{Allowed, ClientId, PublishOutcome, QueueId},
 };
 
 /// A delivered message was published before, to that queue. Deliveries of publishes that were refused, or whose
@@ -15,22 +15,28 @@ use crate::{
 pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "deliveries";
     let checked = ledger.sightings.len() as u64;
-    let mut refused = 0_u64;
-    let mut unknown = 0_u64;
-    for sighting in &ledger.sightings {
-        if let Some(witness) = phantom(ledger, sighting) {
-            return Judgement::violated(checked, UNIT, witness);
-        }
-        match sighting.attempt.and_then(|index| ledger.attempts[index as usize].outcome) {
-            Some((PublishOutcome::Nacked | PublishOutcome::Returned, _)) => refused += 1,
-            Some((PublishOutcome::Unknown, _)) => unknown += 1,
-            _ => {}
-        }
+    if let Some(witness) = ledger.sightings.iter().find_map(|sighting| phantom(ledger, sighting)) {
+        return Judgement::violated(checked, UNIT, witness);
     }
+    let (here, before) = (not_confirmed(ledger), ledger.history.forgotten.allowed);
+    let (refused, unknown) = (here.refused + before.refused, here.unknown + before.unknown);
     let remark = (refused + unknown > 0).then(|| {
         format!("{unknown} deliveries of publishes with an unknown outcome, {refused} of refused ones: allowed")
     });
     Judgement::holds_with(checked, UNIT, remark)
+}
+
+/// How many deliveries are of publishes that were not confirmed.
+pub(crate) fn not_confirmed(ledger: &Ledger<'_>) -> Allowed {
+    let mut allowed = Allowed::default();
+    for sighting in &ledger.sightings {
+        match sighting.attempt.and_then(|index| ledger.attempts[index as usize].outcome) {
+            Some((PublishOutcome::Nacked | PublishOutcome::Returned, _)) => allowed.refused += 1,
+            Some((PublishOutcome::Unknown, _)) => allowed.unknown += 1,
+            _ => {}
+        }
+    }
+    allowed
 }
 
 fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
@@ -46,7 +52,8 @@ fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
     let name = ledger.message(id);
     let Some(index) = sighting.attempt else {
         let sentence = format!("{who} received {name} from {queue} at {when}, which was never published");
-        return Some(Witness { sentence, events: vec![sighting.received] });
+        return (!ledger.history.forgotten.has_message(id))
+            .then(|| Witness { sentence, events: vec![sighting.received] });
     };
     let attempt = &ledger.attempts[index as usize];
     let published = ledger.clock(attempt.published);
@@ -106,7 +113,22 @@ pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
             on_channel.entry((sighting.channel, sighting.queue)).or_insert(sighting);
         }
     }
-    Judgement::holds(checked, UNIT)
+    Judgement::unless(checked, UNIT, ledger.sightings.iter().find_map(|sighting| fresh_long_after(ledger, sighting)))
+}
+
+/// A fresh delivery of a message that a long run has forgotten, which it does only after one.
+fn fresh_long_after(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
+    let forgotten = &ledger.history.forgotten;
+    let id =
+        sighting.delivery.message.filter(|id| sighting.fresh() && sighting.direct() && forgotten.has_message(*id))?;
+    let sentence = format!(
+        "{} was delivered and settled before {}, and delivered again to {} at {}, not flagged as redelivered",
+        ledger.message(id),
+        seconds(forgotten.until.0),
+        ledger.client(sighting.channel),
+        ledger.clock(sighting.received)
+    );
+    Some(Witness { sentence, events: vec![sighting.received] })
 }
 
 /// A sequence has no more entries in a queue than attempts were made to publish it there.

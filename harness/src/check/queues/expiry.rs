@@ -128,7 +128,7 @@ fn replay(
         for fact in facts {
             let (message, expired) = match *fact.what {
                 Observation::Enqueued { last: up_to, .. } => {
-                    came.extend((last + 1..=up_to).map(|message| (message, at)));
+                    came.extend(ledger.history.forgotten.left(group, last, up_to).map(|message| (message, at)));
                     last = last.max(up_to);
                     continue;
                 }

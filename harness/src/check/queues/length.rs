@@ -53,7 +53,7 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
     let mut checked = 0;
     for (group, tape, limit) in limited(ledger) {
         let rules = ledger.rules_of(group);
-        for entry in entries(tape) {
+        for entry in entries(ledger, tape).filter(|entry| !ledger.among_gaps(entry.at)) {
             checked += 1;
             let allowed = match rules.refuses {
                 true => limit.most.max(entry.ready_before).saturating_add(entry.requeued),
@@ -81,7 +81,7 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
 pub(crate) fn when_full(ledger: &Ledger<'_>) -> BTreeMap<String, Vec<Position>> {
     let mut full: BTreeMap<String, Vec<Position>> = BTreeMap::new();
     for (group, tape, limit) in limited(ledger).filter(|(group, ..)| ledger.rules_of(*group).refuses) {
-        let times = entries(tape).filter(|entry| entry.peak() >= limit.least).map(|entry| entry.at);
+        let times = entries(ledger, tape).filter(|entry| entry.peak() >= limit.least).map(|entry| entry.at);
         full.entry(ledger.group(group)).or_default().extend(times);
     }
     full.values_mut().for_each(|times| times.sort_unstable());
@@ -105,13 +105,13 @@ fn limit(ledger: &Ledger<'_>, group: GroupId) -> Option<Limit> {
     Some(Limit { least: messages.min(bytes / largest.max(1)), most: messages.min(most) })
 }
 
-fn entries(tape: &QueueTape<'_>) -> impl Iterator<Item = Entry> {
+fn entries(ledger: &Ledger<'_>, tape: &QueueTape<'_>) -> impl Iterator<Item = Entry> {
     let (mut ready, mut number_last, mut entry) = (BTreeSet::new(), 0, Entry::default());
     tape.facts.iter().filter_map(move |fact| {
         match *fact.what {
-            Observation::Enqueued { last, .. } => {
-                ready.extend(number_last + 1..=last);
-                entry.published += last.saturating_sub(number_last);
+            Observation::Enqueued { group, last } => {
+                ready.extend(ledger.history.forgotten.left(group, number_last, last));
+                entry.published += ledger.history.forgotten.count_left(group, number_last, last);
                 number_last = last;
             }
             Observation::Requeued { message, .. } => entry.requeued += u64::from(ready.insert(message)),

@@ -7,7 +7,10 @@
 //! elsewhere: then the client holds what is not its own any more. That is overlap; it is counted, and no violation.
 //! What has no assignment, or had its delivery before, is one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use warren::platform::{GroupId, NodeId, Observation};
 
@@ -15,8 +18,9 @@ use crate::{
     check::{
         evidence::{
             ledger::{Ledger, Position},
+            pairing,
             tape::QueueTape,
-            verdict::{Judgement, Witness},
+            verdict::{Judgement, Witness, seconds},
         },
         queues::prefetch::take,
     },
@@ -33,7 +37,7 @@ pub(crate) fn no_ack_resurrection(ledger: &Ledger<'_>) -> Judgement {
 /// not given.
 pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
     let found = Found::new(ledger);
-    let overlaps = overlaps(ledger);
+    let overlaps = overlaps(ledger) + ledger.history.forgotten.allowed.overlaps;
     let remark =
         (overlaps > 0).then(|| format!("{overlaps} times a client had a message that another still held: allowed"));
     found.judge(ledger, found.assigned, "assignments", found.shared.as_ref(), remark)
@@ -130,6 +134,11 @@ impl Found {
             let at = fact.at;
             let born = || Life { count: tape.whole.then_some(0), ..Life::default() };
             match *fact.what {
+                Observation::Assigned { message, .. } | Observation::Requeued { message, .. }
+                    if ledger.history.forgotten.has_number(group, message) =>
+                {
+                    self.resurrected.get_or_insert_with(|| long_after(ledger, (group, message), "was there again", at));
+                }
                 Observation::Assigned { message, owner, channel, count, .. } => {
                     self.assigned += 1;
                     let life = lives.entry(message).or_insert_with(born);
@@ -211,6 +220,7 @@ impl Found {
 
     /// Holds what nodes sent to their clients against what the queues gave to them.
     fn deliveries(&mut self, ledger: &Ledger<'_>, queues: &mut BTreeMap<GroupId, (BTreeMap<u64, Life>, Assignments)>) {
+        let pairs = LazyCell::new(|| pairing::pair(ledger));
         for fact in &ledger.tape().deliveries {
             let (at, node) = (fact.at, fact.node);
             let Observation::Delivered { group, message, channel, count, .. } = *fact.what else { continue };
@@ -219,6 +229,15 @@ impl Found {
             let Some((lives, assignments)) = queues.get_mut(&group).filter(|_| tape.is_some_and(judged)) else {
                 continue;
             };
+            if ledger.history.forgotten.has_number(group, message) {
+                // A node may be late with what it was given for a channel whose client has left.
+                let client = pairing::at(&pairs, node, channel, at).and_then(|(id, _)| ledger.channels.get(&id));
+                if client.is_none_or(|client| client.lost.is_none_or(|lost| lost > at)) {
+                    let did = format!("{node} sent it to the client of channel {channel}");
+                    self.resurrected.get_or_insert_with(|| long_after(ledger, (group, message), &did, at));
+                }
+                continue;
+            }
             if lives.get(&message).is_some_and(|life| life.miscounted) {
                 continue;
             }
@@ -273,8 +292,16 @@ impl Found {
     }
 }
 
+/// That something happened at `at` to a message which a long run has forgotten.
+fn long_after(ledger: &Ledger<'_>, (group, message): (GroupId, u64), what: &str, at: Position) -> Told {
+    let (queue, before) = (ledger.group(group), seconds(ledger.history.forgotten.until.0));
+    let sentence =
+        format!("message {message} of {queue} was settled before {before}, and {what} at {}", ledger.clock(at));
+    Told { sentence, events: vec![at] }
+}
+
 /// How often a client received a message that another, whose channel it did not know to be lost, had not settled.
-fn overlaps(ledger: &Ledger<'_>) -> u64 {
+pub(crate) fn overlaps(ledger: &Ledger<'_>) -> u64 {
     let without_acks: BTreeSet<_> =
         ledger.subscriptions.iter().filter(|s| s.no_ack).map(|s| (s.channel, s.queue)).collect();
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, u32>> = BTreeMap::new();

@@ -26,7 +26,7 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
         }
         let mut ready = Ready::default();
         for fact in &tape.facts {
-            let Some((message, rank)) = ready.take(fact) else { continue };
+            let Some((message, rank)) = ready.take(ledger, fact) else { continue };
             checked += 1;
             let first = ready.line.first().filter(|(first, other, _)| (*first, *other) < (Reverse(rank), message));
             if let Some(&(Reverse(higher), other, since)) = first {
@@ -56,7 +56,7 @@ struct Ready {
 
 impl Ready {
     /// The message that was handed out, with its priority, if one was.
-    fn take(&mut self, fact: &Fact<'_>) -> Option<(u64, u8)> {
+    fn take(&mut self, ledger: &Ledger<'_>, fact: &Fact<'_>) -> Option<(u64, u8)> {
         match *fact.what {
             Observation::Ranked { message, priority, .. } => {
                 let since = self.remove(message);
@@ -66,8 +66,8 @@ impl Ready {
                 }
                 None
             }
-            Observation::Enqueued { last, .. } => {
-                for message in self.last + 1..=last {
+            Observation::Enqueued { group, last } => {
+                for message in ledger.history.forgotten.left(group, self.last, last) {
                     self.add(message, fact.at);
                 }
                 self.last = self.last.max(last);

@@ -38,6 +38,9 @@ pub(crate) fn refused_in_vain(ledger: &Ledger<'_>) -> Option<Witness> {
     ledger.attempts.chunk_by(|one, other| one.published == other.published).find_map(|copies| {
         let attempt = &copies[0];
         let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { return None };
+        if ledger.among_gaps(attempt.published) {
+            return None;
+        }
         let meanwhile = |all: Option<&Vec<Position>>| {
             let all = all.map_or(&[][..], Vec::as_slice);
             all.get(all.partition_point(|at| *at < attempt.published)).is_some_and(|at| *at < nacked)

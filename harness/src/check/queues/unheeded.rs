@@ -128,7 +128,7 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
                 end.is_none_or(|end| ledger.time(end.at).0 > due)
                     && endings.get(&given.group).is_none_or(|ended| *ended > due)
             };
-            if !is_open(due) {
+            if !is_open(due) || end.is_some_and(|end| ledger.among_gaps(end.at)) {
                 continue;
             }
             let due = ledger.calm().due(ledger.time(its_turn(ledger, &ahead, channel, word.at)).0, patience);

@@ -75,7 +75,7 @@ pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
                     forgetful.remove(&(node, group));
                 }
             }
-            Observation::BecameLeader { group, term } => {
+            Observation::BecameLeader { group, term } if !ledger.among_gaps(at) => {
                 let voter = votes.get(&(group, term, node)).copied();
                 let itself = forgetful.contains(&(node, group)).then_some(node);
                 if let Some(forgetful) = itself.or(voter) {

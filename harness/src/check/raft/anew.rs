@@ -52,7 +52,7 @@ pub(crate) fn begun_anew(ledger: &Ledger<'_>) -> Option<Judgement> {
             }
             Observation::Applied { group, .. } => _ = holders.insert((group, node), at),
             Observation::GroupClosed { group } => _ = holders.remove(&(group, node)),
-            Observation::BecameLeader { group, .. } => {
+            Observation::BecameLeader { group, .. } if !ledger.among_gaps(at) => {
                 elections += 1;
                 let Some(empty) = emptied.get(&node).filter(|empty| !empty.filled.contains(&group)) else { continue };
                 // The fault that emptied the disk may end at the very moment of the start.

@@ -111,7 +111,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             }
             _ => None,
         };
-        if let Some(witness) = witness {
+        if let Some(witness) = witness.filter(|_| !ledger.among_gaps(at)) {
             return Judgement::violated(checked, UNIT, witness);
         }
         if let Some(group) = group_of_promise(observation) {

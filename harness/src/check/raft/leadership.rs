@@ -70,7 +70,7 @@ pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                     checked += 1;
                     let entry = Entry { term: term.0, hash };
                     let reign = reigns.get(&(group, current));
-                    if let Some(fault) = fault(reign, index.0, entry) {
+                    if let Some(fault) = fault(reign, index.0, entry).filter(|_| !ledger.among_gaps(at)) {
                         let sentence = format!(
                             "{node}, which was in term {current} of {}, appended entry {} of term {} at {}; {fault}",
                             ledger.group(group),

@@ -139,6 +139,10 @@ impl Logs {
         self.logs.entry((node, group)).or_default()
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = (GroupId, &Log)> {
+        self.logs.iter().map(|((_, group), log)| (*group, log))
+    }
+
     /// All logs of `node`.
     pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = (GroupId, &Log)> {
         self.logs.range((node, GroupId(0))..=(node, GroupId(u64::MAX))).map(|((_, group), log)| (*group, log))

@@ -177,7 +177,7 @@ pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
         };
         let Some((group, fall)) = step(&mut all, node, observation, at) else { continue };
         checked += 1;
-        if let Some(Fall { what, from, since, to }) = fall {
+        if let Some(Fall { what, from, since, to }) = fall.filter(|_| !ledger.among_gaps(at)) {
             let sentence = format!(
                 "{node}'s {what} of {} was {from} at {}, and {to} at {}",
                 ledger.group(group),

@@ -234,7 +234,7 @@ impl<'h> Quorum<'h> {
             !had && (log.ends_before(index) || other)
         };
         let lacking: Vec<NodeId> = voters.iter().filter(lacks).copied().collect();
-        if (voters.len() - lacking.len()) * 2 > voters.len() {
+        if (voters.len() - lacking.len()) * 2 > voters.len() || ledger.among_gaps(at) {
             return None;
         }
         let sentence = format!(

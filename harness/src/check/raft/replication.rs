@@ -111,7 +111,8 @@ pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
                 facts.learn(ledger, group, index.0, Entry { term: term.0, hash }, node, at)
             }
             Observation::BecameLeader { group, term } => {
-                let witness = facts.elected(ledger, &mut logs, group, term.0, node, at);
+                let whole = !ledger.among_gaps(at);
+                let witness = whole.then(|| facts.elected(ledger, &mut logs, group, term.0, node, at)).flatten();
                 let highest = facts.term_max.entry(group).or_insert(0);
                 *highest = (*highest).max(term.0);
                 witness

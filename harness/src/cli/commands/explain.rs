@@ -8,6 +8,7 @@ use crate::{
     cli::{
         exit,
         files::run_folder::RunFolder,
+        runner::hold::HoldArg,
         terminal::{
             streams::Streams,
             style::{Style, wrapped},
@@ -42,10 +43,14 @@ pub(crate) struct ExplainArgs {
     /// Show the life of this message, such as `pub-1/417`
     #[arg(long, value_name = "MESSAGE")]
     message: Option<String>,
+
+    #[command(flatten)]
+    hold: HoldArg,
 }
 
 pub(crate) fn explain(args: &ExplainArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let read = RunFolder::failed(&args.run).and_then(|run| Ok((run.history()?, run)));
+    let excerpt = |run: &RunFolder| run.excerpt(args.hold.events(), args.message.as_deref());
+    let read = RunFolder::failed(&args.run).and_then(|run| Ok((excerpt(&run)?, run)));
     let (history, run) = match read {
         Ok(read) => read,
         Err(error) => {

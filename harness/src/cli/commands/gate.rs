@@ -36,6 +36,7 @@ use crate::{
             layout::folder_names,
         },
         runner::{
+            hold::HoldArg,
             interrupt::Interrupt,
             limits::Limits,
             noticed::{self, MustTell},
@@ -161,6 +162,9 @@ pub(crate) struct GateArgs {
     /// How many runs at a time; the default is the number of processor cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
+
+    #[command(flatten)]
+    hold: HoldArg,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -188,6 +192,7 @@ pub(crate) fn gate<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
+    let simulate = &args.hold.on(simulate);
     let found = ["gate.toml", "scenarios/gate.toml"].map(PathBuf::from).into_iter().find(|path| path.exists());
     let format = args.message_format;
     let Some(path) = args.policy.clone().or(found) else {

@@ -25,7 +25,7 @@ use crate::{
         commands::options::{budget_parser, sabotage_parser},
         exit,
         files::paths::Selection,
-        runner::{interrupt::Interrupt, laboratory::Silence, pool, simulate::Simulate, twice},
+        runner::{hold::HoldArg, interrupt::Interrupt, laboratory::Silence, pool, simulate::Simulate, twice},
         terminal::{
             invalid::{NOTHING_FOUND, tell_invalid},
             refusal::refuse,
@@ -109,6 +109,9 @@ pub(crate) struct HuntArgs {
     /// How many runs at a time; the default is the number of processor cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
+
+    #[command(flatten)]
+    hold: HoldArg,
 }
 
 impl HuntArgs {
@@ -131,6 +134,7 @@ pub(crate) fn hunt<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
+    let simulate = &args.hold.on(simulate);
     if args.list {
         return list(args.message_format, streams);
     }

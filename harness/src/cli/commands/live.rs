@@ -115,7 +115,7 @@ pub(crate) fn live(
             writeln!(streams.out, "on {broker}")?;
         }
         record.replay.clone_from(again);
-        artifacts.note(artifacts::write_run(&folder, &record, &history, Keep::All));
+        artifacts.note(artifacts::write_run(&folder, &record, (&history, None), Keep::All));
         let style = streams.out_style;
         writeln!(streams.out, "{}", outcome::run_line(&record, width, style))?;
         for fault in record.faults.iter().filter(|fault| fault.bit) {

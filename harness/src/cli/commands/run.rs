@@ -25,6 +25,7 @@ use crate::{
             stored,
         },
         runner::{
+            hold::HoldArg,
             interrupt::Interrupt,
             limits::Limits,
             noticed::{MATCHING, MustTell},
@@ -188,6 +189,9 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 
+    #[command(flatten)]
+    hold: HoldArg,
+
     /// The client library to use, whatever the scenario says
     #[arg(long, value_name = "KIND", value_parser = client_parser())]
     client: Option<ClientKind>,
@@ -255,6 +259,7 @@ pub(crate) fn run<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
+    let simulate = &args.hold.on(simulate);
     let format = args.message_format;
     if args.seeds.is_some_and(SeedRange::is_open) && args.budget.is_none() && args.max_fail.is_none() {
         let why = "--seeds without an end never comes to one: add --budget 10m, --max-fail 1 or an end, as in --seeds \

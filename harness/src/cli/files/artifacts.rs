@@ -13,7 +13,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, BufWriter, Write},
+    io,
     path::{Path, PathBuf},
     sync::OnceLock,
 };
@@ -23,7 +23,6 @@ use ferret_reports::{
     GateRecord, LinkedRun, RunRecord, SweepRecord, SweptRun, Unmade, Verdict, rejudge_run_html, render_gate_junit,
     render_gate_markdown, render_junit, render_markdown, render_overview_html, render_run_html,
 };
-use flate2::{Compression, write::GzEncoder};
 
 use crate::{
     cli::{
@@ -42,12 +41,12 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    history::History,
+    history::{History, Spool, spool::Lines},
     run::event_log,
 };
 
-/// Bytes of a history that are compressed in one go.
-const COMPRESS_AT_ONCE: usize = 64 << 10;
+/// What a run has of its events: those in memory, and all of them on disk if it has forgotten any.
+type Events<'a> = (&'a History, Option<&'a Spool>);
 
 /// The folder of one call of `ferret run`, which no other call writes to meanwhile.
 ///
@@ -227,8 +226,8 @@ pub(crate) enum Keep {
 }
 
 /// Writes the files of one run: all of them, or none.
-pub(crate) fn write_run(folder: &Path, record: &RunRecord, history: &History, keep: Keep) -> io::Result<()> {
-    try_write_run(folder, record, history, keep).inspect_err(|_| {
+pub(crate) fn write_run(folder: &Path, record: &RunRecord, events: Events<'_>, keep: Keep) -> io::Result<()> {
+    try_write_run(folder, record, events, keep).inspect_err(|_| {
         for file in OF_RUN {
             // Most were not written; those that stay are a later call's to remove.
             let _ = fs::remove_file(folder.join(file));
@@ -237,13 +236,13 @@ pub(crate) fn write_run(folder: &Path, record: &RunRecord, history: &History, ke
     })
 }
 
-fn try_write_run(folder: &Path, record: &RunRecord, history: &History, keep: Keep) -> io::Result<()> {
+fn try_write_run(folder: &Path, record: &RunRecord, events: Events<'_>, keep: Keep) -> io::Result<()> {
     write_json(folder, record)?;
-    write_file(&page_in(folder), render_run_html(record, &event_log(history)))?;
+    write_file(&page_in(folder), render_run_html(record, &event_log(events.0)))?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
     }
-    write_history(&folder.join(HISTORY_FILE), record, history)
+    write_history(&folder.join(HISTORY_FILE), record, events)
 }
 
 /// Writes a record that was judged anew into the files of its run.
@@ -269,14 +268,11 @@ fn write_json(folder: &Path, record: &RunRecord) -> io::Result<()> {
 }
 
 /// Writes a run's events. The header says of which run they are, and how many, so that no others pass for them.
-fn write_history(path: &Path, record: &RunRecord, history: &History) -> io::Result<()> {
-    try_write_history(path, record, history).map_err(at("write", path))
+fn write_history(path: &Path, record: &RunRecord, events: Events<'_>) -> io::Result<()> {
+    try_write_history(path, record, events).map_err(at("write", path))
 }
 
-fn try_write_history(path: &Path, record: &RunRecord, history: &History) -> io::Result<()> {
-    // The encoder has a fixed cost for every write, however small, and JSON comes in crumbs.
-    let gzip = GzEncoder::new(File::create(path)?, Compression::fast());
-    let mut lines = BufWriter::with_capacity(COMPRESS_AT_ONCE, gzip);
+fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'_>) -> io::Result<()> {
     let header = serde_json::json!({
         "clients": history.clients,
         "queues": history.queues,
@@ -292,16 +288,14 @@ fn try_write_history(path: &Path, record: &RunRecord, history: &History) -> io::
         "stored_at_end": history.stored_at_end,
         "faults": history.faults,
         "trace_hash": record.trace_hash,
-        "events": history.events.len(),
+        "events": history.events.len() as u64 + history.forgotten.events,
     });
-    serde_json::to_writer(&mut lines, &header)?;
-    for event in &history.events {
-        lines.write_all(b"\n")?;
-        serde_json::to_writer(&mut lines, event)?;
+    let mut lines = Lines::new(File::create(path)?);
+    lines.write(&[header])?;
+    match spool {
+        Some(spool) => spool.copy_to(&mut lines.finish()?),
+        None => lines.write(&history.events).and_then(|()| lines.finish()).map(drop),
     }
-    lines.write_all(b"\n")?;
-    lines.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
-    Ok(())
 }
 
 /// Why `file` is not to be written: it is there, and is no `kind`, by what `is_one` says of its text.

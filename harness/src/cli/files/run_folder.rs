@@ -18,6 +18,7 @@ use crate::{
         },
         terminal::shown::Shown,
     },
+    explain::Excerpt,
     history::{Event, History, Publishing, QueueId, QueueRules},
 };
 
@@ -102,6 +103,11 @@ impl RunFolder {
 
     /// The run's events.
     pub(crate) fn history(&self) -> Result<History, NoRun> {
+        self.excerpt(None, None)
+    }
+
+    /// The run's events; of more than `hold`, those that its witnesses and the life of `message` need.
+    pub(crate) fn excerpt(&self, hold: Option<usize>, message: Option<&str>) -> Result<History, NoRun> {
         let path = self.path.join(HISTORY_FILE);
         if !path.exists() {
             return Err(NoRun::NoHistory { path: self.path.clone(), replay: self.record.replay.clone() });
@@ -118,13 +124,20 @@ impl RunFolder {
         }
         let told = head.events;
         let mut history = head.into_history();
+        let hold = hold.filter(|hold| told.is_some_and(|told| told > *hold));
+        let mut excerpt = hold.map(|hold| Excerpt::new(history.clone(), &self.record, message, hold));
+        let mut read = 0;
         for line in lines {
-            let line = line.map_err(unreadable)?;
-            history.events.push(serde_json::from_str::<Event>(&line).map_err(unknown)?);
+            let event = serde_json::from_str::<Event>(&line.map_err(unreadable)?).map_err(unknown)?;
+            read += 1;
+            match &mut excerpt {
+                Some(excerpt) => excerpt.push(event),
+                None => history.events.push(event),
+            }
         }
-        match told.filter(|told| *told != history.events.len()) {
-            Some(told) => Err(other(format!("it has {} of {told} events", history.events.len()))),
-            None => Ok(history),
+        match told.filter(|told| *told != read) {
+            Some(told) => Err(other(format!("it has {read} of {told} events"))),
+            None => Ok(excerpt.map_or(history, Excerpt::finish)),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod apart;
 pub(crate) mod beat;
+pub(crate) mod hold;
 pub(crate) mod interrupt;
 pub(crate) mod laboratory;
 pub(crate) mod limits;

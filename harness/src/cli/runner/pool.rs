@@ -163,25 +163,26 @@ impl<S: Simulate> Pool<'_, S> {
     }
 
     fn job(&self, job: &Job<'_>, progress: &Progress) -> RunRecord {
-        let mut first = self.simulate(job, progress);
+        let mut first = self.simulate(job, true, progress);
         if job.twice && !self.interrupt.asked() {
-            let second = self.simulate(job, progress);
+            let second = self.simulate(job, false, progress);
             // A run that was cut short tells nothing about the other.
             if !self.interrupt.asked() {
                 twice::compare::<S>(&mut first, &second);
             }
         }
         self.must_tell.judge_run(&mut first.record);
-        self.artifacts.note(artifacts::write_run(&job.folder, &first.record, &first.history, self.keep));
+        let events = (&first.history, first.spool.as_ref());
+        self.artifacts.note(artifacts::write_run(&job.folder, &first.record, events, self.keep));
         if job.has_drawn() && first.record.scenario.text != job.scenario.text {
             self.artifacts.note(artifacts::write_drawn(&job.drawn(), &first.record));
         }
         first.record
     }
 
-    fn simulate(&self, job: &Job<'_>, progress: &Progress) -> Simulated<S::Event> {
+    fn simulate(&self, job: &Job<'_>, spool: bool, progress: &Progress) -> Simulated<S::Event> {
         let sabotage = job.sabotage.or(self.request.sabotage);
-        let request = RunOptions { sabotage, record_trace: job.twice, ..self.request };
+        let request = RunOptions { sabotage, record_trace: job.twice, spool, ..self.request };
         simulate_apart(self.simulate, job.scenario, job.seed, &request, self.interrupt, progress).0
     }
 }

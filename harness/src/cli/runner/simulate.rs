@@ -5,7 +5,7 @@ use std::{sync::atomic::AtomicBool, time::Duration};
 use ferret_reports::RunRecord;
 
 use crate::{
-    history::History,
+    history::{History, Spool},
     progress::Progress,
     run::{Bare, RunOptions},
     scenario::Scenario,
@@ -23,6 +23,8 @@ pub struct Simulated<E> {
     /// The names of the machines that trace and packets speak of, by number.
     pub machines: Vec<String>,
     pub history: History,
+    /// All events, if asked for and `history` lacks some.
+    pub spool: Option<Spool>,
     /// What brokers said; empty unless asked for.
     pub log: Vec<LogLine>,
     /// The processor time of threads other than the calling one, if the system tells.
@@ -33,7 +35,7 @@ impl<E> Simulated<E> {
     /// A run of which nothing was kept that must be asked for.
     pub fn of(record: RunRecord, history: History) -> Self {
         let (trace, packets, machines, log) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        Self { record, trace, packets, machines, history, log, cpu: None }
+        Self { record, trace, packets, machines, history, spool: None, log, cpu: None }
     }
 }
 

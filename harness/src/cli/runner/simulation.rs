@@ -24,9 +24,9 @@ impl Simulate for Simulation {
         stop: &AtomicBool,
         progress: &Progress,
     ) -> Simulated<TraceEvent> {
-        let RunOutput { record, trace, packets, machines, history, log, cpu } =
+        let RunOutput { record, trace, packets, machines, history, spool, log, cpu } =
             run::run(scenario, seed, options, stop, progress);
-        Simulated { record, trace, packets, machines, history, log, cpu }
+        Simulated { record, trace, packets, machines, history, spool, log, cpu }
     }
 
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<TraceEvent>) -> Option<Bare> {

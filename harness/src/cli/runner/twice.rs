@@ -54,6 +54,10 @@ pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Sim
             let history = histories().map(|history| format!("\nin the history, {history}")).unwrap_or_default();
             format!("the same seed gave two different runs: {trace}{history}")
         }
+        None if first.record.trace_hash != second.record.trace_hash && first.history.forgotten.events > 0 => format!(
+            "the trace hashes differ ({} and {}); `--hold all` keeps the events of a run this long, and shows where",
+            first.record.trace_hash, second.record.trace_hash
+        ),
         None if first.record.trace_hash != second.record.trace_hash => format!(
             "the trace hashes differ ({} and {}), though all recorded events are equal",
             first.record.trace_hash, second.record.trace_hash

@@ -14,8 +14,9 @@ const decadesOf = (values) => {
 };
 
 /** A logarithmic chart of how long something took: points when near, quantiles per bucket always. */
-function latencyChart(run, layout, index, latency, { unanswered, select }) {
-  const [low, high] = decadesOf(latency.value);
+function latencyChart(run, layout, index, latency, { unanswered, select, gaps }) {
+  const coarse = (gaps?.buckets ?? []).flatMap(([, , , quantiles]) => quantiles ?? []).map((value) => value / 1e6);
+  const [low, high] = decadesOf(gaps ? [...coarse, ...latency.value] : latency.value);
   const silences = layout.silences ?? [];
   const y = (value, top, height) => top + height - (Math.log10(Math.max(value, 0.01)) - low) / (high - low) * height;
   const inSight = (plot) => [lowerBound(latency.at, plot.from), lowerBound(latency.at, plot.to)];
@@ -28,7 +29,14 @@ function latencyChart(run, layout, index, latency, { unanswered, select }) {
     let at = first;
     for (let x = plot.left; x < plot.right; x += width) {
       const next = lowerBound(latency.at, plot.at(x + width), at, last);
-      if (next > at) {
+      const bucket = coarseAt(gaps, plot.at(x));
+      if (bucket) {
+        // A pixel may be longer than a bucket: a peak is not to be missed.
+        const [from, to] = [x, x + width].map((edge) => Math.floor(plot.at(edge) * 1e6 / gaps.every));
+        const within = gaps.buckets.slice(from, to + 1).map((one) => one[3]).filter(Boolean);
+        const [p50, p99, max] = [0, 1, 2].map((q) => Math.max(...within.map((one) => one[q])) / 1e6);
+        found.push(within.length ? { x: x + width / 2, p50, p99, max } : null);
+      } else if (next > at) {
         const values = new Float64Array(Math.ceil((next - at) / stride));
         for (let i = at, n = 0; i < next; i += stride) values[n++] = latency.value[i];
         values.sort();
@@ -125,6 +133,8 @@ function latencyChart(run, layout, index, latency, { unanswered, select }) {
       const [first, last] = inSight(plot);
       const i = last - first <= POINTS_MAX ? this.near(at, py, plot, top, height) : -1;
       if (i >= 0) return [["message", index.messageName(latency.rows[i])], ["took", duration(latency.value[i])]];
+      const [, confirmed, , quantiles] = coarseAt(gaps, at) ?? [];
+      if (quantiles) return [...["p50", "p99", "max"].map((name, q) => [name, duration(quantiles[q] / 1e6)]), ["of", some(confirmed, "message")]];
       const slack = Math.max(3, Math.ceil(plot.width / 320)) / plot.scale;
       const values = latency.value.slice(lowerBound(latency.at, at - slack), lowerBound(latency.at, at + slack)).sort();
       if (values.length === 0) return [["", "nothing here"]];
@@ -153,7 +163,7 @@ function linearAxis(context, plot, most, top, height) {
 }
 
 /** Messages per second, in buckets a few pixels wide and of a round length. */
-function throughputChart(tables, index) {
+function throughputChart(tables, index, gaps) {
   const series = [
     ["published", tables.publishes.at, () => ink.colours.faint, [1, 2], 1.2],
     ["confirmed", index.confirmTimes, () => ink.node(0), [], 2],
@@ -166,12 +176,13 @@ function throughputChart(tables, index) {
       const bucket = bucketOf(plot);
       const first = Math.floor(plot.from / bucket);
       const buckets = Math.ceil(plot.to / bucket) - first + 1;
-      const rates = series.map(([, times]) => {
+      const rates = series.map(([, times], s) => {
         const found = new Float64Array(buckets);
         let at = lowerBound(times, first * bucket);
         for (let i = 0; i < buckets; i++) {
           const next = lowerBound(times, (first + i + 1) * bucket, at);
-          found[i] = (next - at) * 1000 / bucket;
+          const coarse = coarseAt(gaps, (first + i) * bucket);
+          found[i] = coarse ? coarse[s] * 1e9 / gaps.every : (next - at) * 1000 / bucket;
           at = next;
         }
         return found;
@@ -195,6 +206,8 @@ function throughputChart(tables, index) {
     hover(at, x, py, plot) {
       const bucket = bucketOf(plot);
       const from = Math.floor(at / bucket) * bucket;
+      const coarse = coarseAt(gaps, from);
+      if (coarse) return [...series.map(([name], s) => [name, `${count(coarse[s] * 1e9 / gaps.every)}/s`]), ["over", duration(gaps.every / 1e6)]];
       return [...series.map(([name, times]) =>
         [name, `${count((lowerBound(times, from + bucket) - lowerBound(times, from)) * 1000 / bucket)}/s`]), ["over", duration(bucket)]];
     },

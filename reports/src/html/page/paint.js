@@ -76,6 +76,19 @@ function rule(context, plot, y, colour = ink.colours.rule) {
   context.fillRect(plot.left, Math.round(y) - 0.5, plot.width, 1);
 }
 
+/** Pales the time of which a long run has kept only some events. */
+function veil(context, plot, gaps, top, bottom) {
+  const clip = plot.clip(0, gaps.until / 1e6);
+  if (!clip) return;
+  context.fillStyle = ink.colours["void-bg"];
+  context.globalAlpha = 0.7;
+  context.fillRect(clip[0], top, clip[1], bottom - top);
+  context.globalAlpha = 1;
+}
+
+/** The record's bucket at a time in the gaps of a long run: published, confirmed, delivered, quantiles of confirms. */
+const coarseAt = (gaps, at) => gaps && at < gaps.until / 1e6 ? gaps.buckets[Math.floor(at * 1e6 / gaps.every)] : undefined;
+
 /** Slanted lines: what is not there. */
 function hatch(context, x, y, width, height) {
   context.save();

@@ -26,13 +26,14 @@ class Panels {
     this.pointers();
   }
 
-  /** `content`: lanes with heights of their own, or one chart. `axis`: whether it has the times below it. */
-  add(id, title, keys, content, { axis = false, sticky = false } = {}) {
+  /** `content`: lanes with heights of their own, or one chart. `axis`: whether it has the times below it. `gaps`:
+   * those of a long run, if it shows only the events that are left there. */
+  add(id, title, keys, content, { axis = false, sticky = false, gaps } = {}) {
     const canvas = element("canvas", { "aria-hidden": "true" });
     const legend = element("ul", { class: "key" }, ...keys.map(([sign, words]) => element("li", {}, keySign(sign), words)));
     const head = title ? [element("div", { class: "head" }, element("h4", {}, title), legend)] : [];
     const figure = element("figure", { id: `panel-${id}`, class: sticky ? "sticky" : "" }, ...head, canvas);
-    const panel = { id, canvas, figure, lanes: content, axis, stale: true, isLanes: Array.isArray(content) };
+    const panel = { id, canvas, figure, lanes: content, axis, gaps, stale: true, isLanes: Array.isArray(content) };
     this.panels.push(panel);
     this.longest = undefined;
     this.host.insertBefore(figure, this.cursor);
@@ -123,6 +124,7 @@ class Panels {
     } else {
       panel.lanes.draw(context, plot, 12, panel.lanes.height);
     }
+    if (panel.gaps) veil(context, plot, panel.gaps, 0, bottom);
     markers(context, plot, this.marks, 0, bottom);
     if (!panel.axis) return;
     context.fillStyle = ink.colours.faint;

@@ -10,7 +10,7 @@ async function buildQueues(run, layout, tables, index) {
   const sources = layout.sources;
   const interesting = new Set([KIND.enqueued, KIND.assigned, KIND.settled, KIND.requeued, KIND.applied]);
   // Per queue: where each message is (0 ready, node + 1 held, -1 settled), and the last entry that somebody applied.
-  const state = queues.map(() => ({ where: [], ready: 0, held: new Int32Array(nodes), applied: 0 }));
+  const state = queues.map(() => ({ where: [], ready: 0, held: new Int32Array(nodes), applied: 0, forgotten: 0 }));
   // What a node has told since it last applied an entry: it belongs to the next one.
   const pending = new Map();
   for (let row = 0; row < replicas.rows; row++) {
@@ -34,7 +34,8 @@ async function buildQueues(run, layout, tables, index) {
       const what = replicas.what[one];
       const [kind] = sources[replicas.source[one]];
       if (kind === KIND.enqueued) {
-        now.ready += what - queue.numbered;
+        now.ready += what - queue.numbered - (replicas.more[one] - now.forgotten);
+        now.forgotten = replicas.more[one];
         queue.numbered = what;
         queue.lastNumbers.push(what);
         queue.entries.push(now.applied);

@@ -65,6 +65,8 @@ async function openRun() {
 
   document.getElementById("waiting")?.remove();
   const panels = new Panels(run, view, host);
+  const { gaps } = layout;
+  if (gaps) section.querySelector(".tools").after(element("p", { class: "caption", id: "gaps" }, gaps.words));
   const groups = [...new Set(run.leaders.map(([group]) => group))].sort((a, b) => (a === "meta") - (b === "meta") || (a < b ? -1 : 1));
   const links = linkLanes(run, layout, tables);
   const shownLinks = (all) => all || links.length <= LINKS_WITHOUT_ASKING ? links : links.filter((lane) => lane.disturbed);
@@ -73,18 +75,18 @@ async function openRun() {
   const seenInside = tables.disks.syncs.some((syncs) => syncs > 0);
   if (seenInside) {
     panels.add("nodes", "Nodes and disks", [["fill n0", "entries applied"], ["hatched", "not running"], ["vote", "a vote"], ["fill busy", "syncs"], ["fill warn", "slowed"], ["fill other", "held or failed"]],
-      run.nodes.flatMap((_, node) => [nodeLane(run, index, node), diskLane(run, layout, tables, index, node)]));
+      run.nodes.flatMap((_, node) => [nodeLane(run, index, node), diskLane(run, layout, tables, index, node)]), { gaps });
   } else {
     panels.add("nodes", "Nodes", [["hatched", "not running"]], run.nodes.map((_, node) => nodeLane(run, index, node)));
   }
   const linkPanel = links.length === 0 ? undefined
     : panels.add("links", "Links", [["fill busy", "packets"], ["fill warn", "held up"], ["fill other", "dropped"]], shownLinks(false));
   panels.add("clients", "Clients", [["fill busy", "confirmed, or delivered afresh"], ["fill other", "unknown or refused, or redelivered"], ["under n1", "connected to that node"]],
-    run.clients.map((_, client) => clientLane(run, layout, tables, index, client, select)), { axis: true });
+    run.clients.map((_, client) => clientLane(run, layout, tables, index, client, select)), { axis: true, gaps });
   const quantiles = [["line n0", "p50"], ["dashed n1", "p99"], ["dotted faint", "max"], ["point", "a message, when near"]];
-  panels.add("confirm", "Publish to confirm", [...quantiles, ["vote other", "no answer"], ["block", "unavailable"]], latencyChart(run, layout, index, index.confirmLatency, { unanswered: true, select }));
-  panels.add("delivery", "Publish to delivery", quantiles, latencyChart(run, layout, index, index.deliveryLatency, { unanswered: false, select }));
-  panels.add("throughput", "Messages per second", [["dotted faint", "published"], ["line n0", "confirmed"], ["dashed n2", "delivered"]], throughputChart(tables, index));
+  panels.add("confirm", "Publish to confirm", [...quantiles, ["vote other", "no answer"], ["block", "unavailable"]], latencyChart(run, layout, index, index.confirmLatency, { unanswered: true, select, gaps }));
+  panels.add("delivery", "Publish to delivery", quantiles, latencyChart(run, layout, index, index.deliveryLatency, { unanswered: false, select }), { gaps });
+  panels.add("throughput", "Messages per second", [["dotted faint", "published"], ["line n0", "confirmed"], ["dashed n2", "delivered"]], throughputChart(tables, index, gaps));
   const nodeLines = run.nodes.map((node, i) => [`${["line", "dashed", "dotted"][i % 3]} n${i % NODE_COLOURS}`, node]);
   if (tables.disks.rows > 0) {
     panels.add("disk", "On each node's disk, in KiB", nodeLines, growthChart(run, tables, "stored"));
@@ -93,9 +95,9 @@ async function openRun() {
   const byNode = run.nodes.map((name, node) => [`fill n${node % NODE_COLOURS}`, `unacked via ${name}`]);
   layout.groups.forEach((name, group) => {
     if (group === 0) return;
-    panels.add(`queue-${group}`, `Queue ${name}`, [["fill busy", "ready"], ...byNode], queueChart(run, index.queues[group]));
+    panels.add(`queue-${group}`, `Queue ${name}`, [["fill busy", "ready"], ...byNode], queueChart(run, index.queues[group]), { gaps });
     panels.add(`commit-${group}`, `Commit index of ${name}, by replica`, nodeLines, commitChart(run, index, group),
-      { axis: group === layout.groups.length - 1 });
+      { axis: group === layout.groups.length - 1, gaps });
   });
   overviewStrip(run, view, index, panels, host.parentElement.querySelector(".overview-strip"));
   view.onChange(tellSpan);

@@ -1,0 +1,70 @@
+//! What is left of the events that a long run has judged on its way and let go of.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use ferret_reports::{InvariantResult, Service};
+use rangemap::RangeSet;
+use warren::platform::GroupId;
+
+use super::{ClientId, MessageId, Nanos};
+
+/// The default is that of a whole history.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Forgotten {
+    /// How many events are missing.
+    pub events: u64,
+    /// None is missing from this time on.
+    pub until: Nanos,
+    /// Why nothing was forgotten, the last time that this was so.
+    pub objection: Option<String>,
+    /// The end of the gaps as a position among the events that are left. All before it have been judged.
+    pub(crate) gaps_end: usize,
+    /// Messages that are missing, by their numbers in their queues and by their publishers' names for them.
+    pub(crate) numbers: BTreeMap<GroupId, RangeSet<u64>>,
+    pub(crate) sequences: BTreeMap<(ClientId, u32), RangeSet<u64>>,
+    /// How many copies of them queues had.
+    pub(crate) copies: u64,
+    /// What each invariant had checked, less what it checks of the events that are left.
+    pub(crate) checked: BTreeMap<&'static str, i64>,
+    pub(crate) allowed: Allowed,
+    /// Invariants that were found violated.
+    pub(crate) violated: Vec<InvariantResult>,
+    /// What publishers met, for the page: the publishes that are left no longer show it.
+    pub(crate) service: Service,
+}
+
+/// How often something happened that is worth a remark.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Allowed {
+    /// Deliveries of publishes whose outcome was unknown, and of refused ones.
+    pub(crate) unknown: u64,
+    pub(crate) refused: u64,
+    /// Deliveries of a message that another client still held.
+    pub(crate) overlaps: u64,
+}
+
+impl Forgotten {
+    pub(crate) fn has_number(&self, group: GroupId, number: u64) -> bool {
+        self.numbers.get(&group).is_some_and(|numbers| numbers.contains(&number))
+    }
+
+    pub(crate) fn has_message(&self, id: MessageId) -> bool {
+        self.sequences.get(&(id.publisher, id.attempt)).is_some_and(|sequences| sequences.contains(&id.sequence))
+    }
+
+    /// The queue's numbers above `after` and up to `last` that are not forgotten.
+    pub(crate) fn left(&self, group: GroupId, after: u64, last: u64) -> impl Iterator<Item = u64> + use<> {
+        self.spans_left(group, after, last).flatten()
+    }
+
+    /// How many those are.
+    pub(crate) fn count_left(&self, group: GroupId, after: u64, last: u64) -> u64 {
+        self.spans_left(group, after, last).map(|span| span.end - span.start).sum()
+    }
+
+    fn spans_left(&self, group: GroupId, after: u64, last: u64) -> impl Iterator<Item = Range<u64>> + use<> {
+        let all = after.saturating_add(1)..last.max(after).saturating_add(1);
+        let gaps: Option<Vec<Range<u64>>> = self.numbers.get(&group).map(|numbers| numbers.gaps(&all).collect());
+        gaps.is_none().then_some(all).into_iter().chain(gaps.into_iter().flatten())
+    }
+}

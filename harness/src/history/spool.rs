@@ -1,0 +1,75 @@
+//! The events of a history as compressed lines of JSON, written as they come.
+
+use std::{
+    fs::File,
+    io::{self, BufWriter, Seek, Write},
+};
+
+use flate2::{Compression, write::GzEncoder};
+use serde::Serialize;
+
+use super::Event;
+
+/// Bytes that are compressed in one go: the encoder has a fixed cost for every write, and JSON comes in crumbs.
+const COMPRESS_AT_ONCE: usize = 64 << 10;
+
+/// One member of a gzip file. Several, one behind the other, read as one.
+pub(crate) struct Lines<W: Write>(BufWriter<GzEncoder<W>>);
+
+impl<W: Write> Lines<W> {
+    pub(crate) fn new(to: W) -> Self {
+        Self(BufWriter::with_capacity(COMPRESS_AT_ONCE, GzEncoder::new(to, Compression::fast())))
+    }
+
+    pub(crate) fn write<T: Serialize>(&mut self, lines: &[T]) -> io::Result<()> {
+        lines.iter().try_for_each(|line| {
+            serde_json::to_writer(&mut self.0, line)?;
+            self.0.write_all(b"\n")
+        })
+    }
+
+    pub(crate) fn finish(self) -> io::Result<W> {
+        self.0.into_inner().map_err(io::IntoInnerError::into_error)?.finish()
+    }
+}
+
+/// Writes to a file without a name in the folder for temporary files, which goes when it is closed.
+pub(crate) struct Spooling(io::Result<Lines<File>>);
+
+impl Spooling {
+    pub(crate) fn new() -> Self {
+        Self(tempfile::tempfile().map(Lines::new))
+    }
+
+    /// A failure gives the room back, and shows in [`Spool::copy_to`]: the run goes on to its verdict.
+    pub(crate) fn write(&mut self, events: &[Event]) {
+        if let Ok(lines) = &mut self.0
+            && let Err(error) = lines.write(events)
+        {
+            self.0 = Err(error);
+        }
+    }
+
+    pub(crate) fn finish(self) -> Spool {
+        Spool(self.0.and_then(Lines::finish))
+    }
+}
+
+/// All events of a run that did not hold them in memory.
+#[derive(Debug)]
+pub struct Spool(io::Result<File>);
+
+impl Spool {
+    /// Appends them as a member of a gzip file.
+    ///
+    /// # Errors
+    /// Also that which kept them from being written while the run lasted.
+    pub fn copy_to(&self, to: &mut File) -> io::Result<()> {
+        let mut file = self.0.as_ref().map_err(|error| {
+            let folder = std::env::temp_dir();
+            io::Error::other(format!("its events could not be kept in {} (TMPDIR): {error}", folder.display()))
+        })?;
+        file.rewind()?;
+        io::copy(&mut file, to).map(drop)
+    }
+}

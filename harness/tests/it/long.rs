@@ -1,0 +1,164 @@
+//! A long run forgets what is settled, and comes to the verdicts and figures of one that holds its whole history.
+
+use std::{fs, io::Read, sync::atomic::AtomicBool};
+
+use ferret::{
+    check::{self, CheckConfig, Invariant},
+    cli::exit,
+    history::{Event, EventKind, History, Nanos},
+    progress::Progress,
+    run::{self, RunOptions, RunOutput},
+};
+use ferret_reports::{InvariantResult, InvariantVerdict, Verdict};
+use flate2::read::MultiGzDecoder;
+use warren::platform::{Observation, Sabotage};
+
+use crate::{
+    play::{self, SECOND},
+    reproducer::ferret,
+};
+
+const HOLD: usize = 5_000;
+
+/// Clients of several kinds on queues with and without rules. Every fault that costs a node something comes again and
+/// again.
+fn text(seconds: u64) -> String {
+    format!(
+        r#"
+version = 1
+name = "long"
+run = {{ duration = "{seconds}s", tick = "5ms", liveness = "10s", publish-timeout = "5s" }}
+cluster = {{ nodes = 3, compact-after = 32 }}
+queues = [{{ name = "orders" }}, {{ name = "audit", max-length = 500, priorities = 3 }}]
+exchanges = [{{ name = "sales", type = "fanout", queues = ["orders", "audit"] }}]
+publishers = [{{ name = "pub", count = 2, queue = "orders", exchange = "sales", rate = 5 }}]
+consumers = [{{ name = "con", count = 2, queue = "orders", prefetch = 4, requeue = 0.1 }}]
+getters = [{{ name = "get", queue = "audit", rate = 20 }}]
+
+[timeline]
+steps = [
+  {{ at = "3s", every = "40s", power-loss = {{ node = "leader:orders" }}, for = "2s" }},
+  {{ at = "23s", every = "40s", partition = {{ isolate = "leader:orders" }}, for = "4s" }},
+]
+
+[expect]
+invariants = ["all"]
+thresholds = {{ "throughput.min" = ">= 0", "unavailable.max" = "< 10s" }}
+"#
+    )
+}
+
+fn run(seconds: u64, hold: Option<usize>, sabotage: Option<Sabotage>) -> RunOutput {
+    let options = RunOptions { hold, sabotage, ..RunOptions::default() };
+    run::run(&play::parse(&text(seconds)), 1, &options, &AtomicBool::new(false), &Progress::default())
+}
+
+fn verdicts(results: &[InvariantResult]) -> Vec<(&str, InvariantVerdict, Option<&str>)> {
+    results.iter().map(|result| (&*result.name, result.verdict, result.explanation.as_deref())).collect()
+}
+
+fn violated(history: &History) -> Vec<String> {
+    let results = check::check(history, &CheckConfig::default(), &Invariant::ALL).into_iter();
+    results.filter(|result| result.verdict == InvariantVerdict::Violated).map(|result| result.name).collect()
+}
+
+#[test]
+fn a_run_that_forgets_has_the_verdicts_and_figures_of_one_that_does_not() {
+    let (whole, long) = (run(120, None, None), run(120, Some(HOLD), None));
+    assert_eq!(whole.record.verdict, Verdict::Pass, "{:?}", whole.record.reasons);
+    let (all, left, forgotten) = (whole.history.events.len(), long.history.events.len(), &long.history.forgotten);
+    assert_eq!(forgotten.objection, None);
+    assert_eq!(left + forgotten.events as usize, all);
+    assert!(left * 8 < all, "{left} of {all} events are left");
+    let (whole, long) = (whole.record, long.record);
+    assert_eq!((whole.verdict, &whole.trace_hash), (long.verdict, &long.trace_hash));
+    assert_eq!(verdicts(&whole.invariants), verdicts(&long.invariants));
+    for (whole, long) in whole.invariants.iter().zip(&long.invariants) {
+        // What is owed only at a channel's end, or after the bound, is not counted again for what was done before.
+        let counts_later = ["settle-applied", "liveness"].contains(&&*whole.name);
+        assert!(whole.checked == long.checked || counts_later && long.checked < whole.checked, "{whole:?}, {long:?}");
+    }
+    assert_eq!((whole.messages, whole.latency, whole.growth), (long.messages, long.latency, long.growth));
+    assert_eq!((whole.timeline, whole.sometimes, whole.thresholds), (long.timeline, long.sometimes, long.thresholds));
+}
+
+#[test]
+fn a_violation_at_the_beginning_is_still_the_verdict_and_forgetting_goes_on_behind_it() {
+    for bug in [Sabotage::RedeliverWithoutFlag, Sabotage::ConfirmBeforeSync] {
+        let (whole, long) = (run(100, None, Some(bug)), run(100, Some(HOLD), Some(bug)));
+        assert_eq!(whole.record.verdict, Verdict::Violated, "{bug:?}");
+        let names = |output: &RunOutput| output.record.violated().map(|it| it.name.clone()).collect::<Vec<_>>();
+        assert_eq!(names(&whole), names(&long), "{bug:?}");
+        assert!(long.history.events.len() * 3 < whole.history.events.len(), "{bug:?}");
+    }
+}
+
+/// The invariant is violated, with the whole history and with what is left of it after the message was forgotten.
+fn is_found_late(history: &History, name: Invariant) {
+    assert!(violated(history).contains(&name.name().to_owned()));
+    let left = check::left_of(history, &CheckConfig::default(), HOLD);
+    let result = check::check(&left, &CheckConfig::default(), &[name]).remove(0);
+    let said = result.explanation.unwrap_or_default();
+    assert!(result.verdict == InvariantVerdict::Violated && said.contains("settled before"), "{name:?}: {said}");
+}
+
+#[test]
+fn a_message_that_comes_back_long_after_it_was_forgotten_is_a_violation() {
+    let history = run(80, None, None).history;
+    assert_eq!(violated(&check::left_of(&history, &CheckConfig::default(), HOLD)), [""; 0]);
+    let from = |second: u64| history.events.partition_point(|event| event.at < Nanos(second * SECOND));
+    let (early, late) = (&history.events[from(12)..], from(78));
+
+    let is_fresh = |event: &&Event| matches!(event.kind, EventKind::Deliver { delivery, .. } if !delivery.redelivered);
+    let mut delivered = history.clone();
+    let kind = early.iter().find(is_fresh).expect("messages are delivered").kind.clone();
+    delivered.events.insert(late, Event { at: history.events[late].at, kind });
+    is_found_late(&delivered, Invariant::NoFreshDuplicate);
+
+    let settled = early.iter().find_map(|event| match event.kind {
+        EventKind::Observed { observation: Observation::Settled { group, message }, .. } => Some((group, message)),
+        _ => None,
+    });
+    let (group, message) = settled.expect("messages are settled");
+    // Every replica puts it back with each entry that numbers new ones.
+    let put_back = |event: &Event| match event.kind {
+        EventKind::Observed { node, observation: Observation::Enqueued { group: of, .. } } if of == group => {
+            let observation = Observation::Requeued { group, message };
+            Some(Event { at: event.at, kind: EventKind::Observed { node, observation } })
+        }
+        _ => None,
+    };
+    let mut requeued = history.clone();
+    requeued.events.truncate(late);
+    requeued.events.extend(history.events[late..].iter().flat_map(|it| put_back(it).into_iter().chain([it.clone()])));
+    is_found_late(&requeued, Invariant::NoAckResurrection);
+}
+
+#[test]
+fn the_folder_of_a_run_that_forgot_has_every_event_and_explains_any_message() {
+    let folder = tempfile::tempdir().expect("a folder for the test");
+    let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
+    fs::write(path("long.toml"), text(60)).expect("the scenario is written");
+    let leave = |hold: &str| {
+        let (code, said) = ferret(&["run", &path("long.toml"), "--seed", "1", "--hold", hold, "--out", &path(hold)]);
+        assert_eq!(code, exit::PASS, "{said}");
+        let (run, mut lines) = (path(&format!("{hold}/long/seed-1")), String::new());
+        let file = fs::File::open(format!("{run}/history.jsonl.gz")).expect("the history is there");
+        MultiGzDecoder::new(file).read_to_string(&mut lines).expect("it is text");
+        let page = fs::read_to_string(format!("{run}/report.html")).expect("the page is there");
+        (lines, page, ferret(&["explain", &run, "--message", "pub-1/70", "--hold", hold]))
+    };
+    let ((all, whole_page, whole_story), (lines, page, story)) = (leave("all"), leave("5000"));
+    assert!(all == lines, "the histories differ");
+    assert_eq!((story.0, &story.1), (exit::PASS, &whole_story.1));
+    assert!(page.contains("This run is long") && !whole_page.contains("This run is long"));
+    let section = |page: &str, id: &str| {
+        let (_, rest) = page.split_once(&format!("<section id={id}>")).expect("the page has the section");
+        rest[..rest.find(if id == "losses" { "</p>" } else { "</section>" }).expect("it ends")].to_owned()
+    };
+    for id in ["silences", "recoveries", "losses"] {
+        assert_eq!(section(&page, id), section(&whole_page, id));
+    }
+    let (code, said) = ferret(&["run", &path("long.toml"), "--hold", "10"]);
+    assert!(code == exit::USAGE && said.contains("from 1000 on, or `all`"), "{said}");
+}
