@@ -207,6 +207,20 @@ def test_what_was_acked_is_not_shown_as_held_after_a_restart(browser, page):
     browser.check_quiet()
 
 
+def test_a_long_run_says_what_it_lacks_and_still_shows_its_throughput(browser, page):
+    test_what_was_acked_is_not_shown_as_held_after_a_restart(browser, page)
+    assert "This run is long" in browser.text("#gaps")
+    browser.js("document.getElementById('panel-throughput').scrollIntoView()")
+    browser.settle()
+    told = browser.js(
+        "const c = document.querySelector('#panel-throughput canvas'); const box = c.getBoundingClientRect();"
+        "c.dispatchEvent(new PointerEvent('pointermove', {bubbles: true, pointerType: 'mouse', pointerId: 1,"
+        "clientX: box.left + box.width * 0.6, clientY: box.top + 40})); return document.querySelector('.readout').textContent"
+    )
+    assert "published20/s" in told, told
+    browser.check_quiet()
+
+
 def test_names_that_look_like_markup_stay_text(browser, page, folder):
     """A client and a queue called <script>…: as far as scenario files allow no such names, the page is changed."""
     text = page.read_text()
@@ -425,6 +439,9 @@ def main():
     sweep = ferret(arguments, folder / "sweep", str(scenarios / "hunt" / "power.toml"), "--seeds", "1..3", "--sabotage", "snapshot-empty")
     restarts = ferret(arguments, folder / "restarts", str(scenarios / "hunt" / "power.toml"), "--seed", "1")
     million = ferret(arguments, folder / "million", str(scenarios / "bench" / "million-events.toml"), "--seed", "1")
+    sparse = (scenarios / "bench" / "sparse.toml").read_text().replace("nodes = 3", "nodes = 3\ncompact-after = 32")
+    (folder / "long.toml").write_text(sparse)
+    long = ferret(arguments, folder / "long", str(folder / "long.toml"), "--seed", "1", "--hold", "5000")
     browser = Browser(arguments.screenshots)
     tests = [
         (test_a_violation_is_read_from_the_first_screen, violation),
@@ -433,6 +450,7 @@ def main():
         (test_something_is_drawn_in_every_panel, violation),
         (test_the_pointer_reads_out_and_opens_a_message, passing),
         (test_what_was_acked_is_not_shown_as_held_after_a_restart, restarts),
+        (test_a_long_run_says_what_it_lacks_and_still_shows_its_throughput, long),
         (test_names_that_look_like_markup_stay_text, violation, folder),
         (test_an_overview_leads_to_its_runs, sweep),
         (test_a_phone_scrolls_only_downwards, {"violation": violation, "pass": passing, "overview": sweep}),

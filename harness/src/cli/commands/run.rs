@@ -259,7 +259,6 @@ pub(crate) fn run<S: Simulate>(
     interrupt: &Interrupt,
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
-    let simulate = &args.hold.on(simulate);
     let format = args.message_format;
     if args.seeds.is_some_and(SeedRange::is_open) && args.budget.is_none() && args.max_fail.is_none() {
         let why = "--seeds without an end never comes to one: add --budget 10m, --max-fail 1 or an end, as in --seeds \
@@ -349,7 +348,7 @@ pub(crate) fn run<S: Simulate>(
         keep: args.keep,
         verbose: args.verbose,
     };
-    let swept = sweep.run(simulate, interrupt, &artifacts, args.message_format, streams)?;
+    let swept = sweep.run(&args.hold.on(simulate), interrupt, &artifacts, args.message_format, streams)?;
     artifacts.write_summary(&swept.records, (&swept.record, &swept.unmade), Summary::Runs);
     // First what is known: a search may end badly. What failed is told, and decides, whether it can be kept or not.
     if args.save_failures
