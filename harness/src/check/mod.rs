@@ -24,7 +24,7 @@ pub(crate) use along::Along;
 pub use along::left_of;
 use evidence::{
     ledger::{Ledger, Position},
-    verdict::Judgement,
+    verdict::{Judgement, seconds},
 };
 use ferret_reports::InvariantResult;
 pub(crate) use liveness::is_consumer_timeout;
@@ -251,6 +251,7 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
     let before = beyond.as_ref().map(|beyond| up_to(history, beyond.at));
     let before = before.as_ref().map(Ledger::new);
     let forgetful = beyond.is_some() && ledger.forgetful_election();
+    let came_back = along::came_back(&ledger);
     let judge = |&name: &Invariant| {
         if let Some(violated) = found_before(history, name) {
             return violated.clone();
@@ -270,7 +271,12 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
                 return violated.into_result(name, &ledger);
             }
         }
-        let judgement = sentence(&ledger, config, name);
+        let mut judgement = sentence(&ledger, config, name);
+        if let Some(at) = came_back.filter(|_| follows_messages(name)) {
+            let why =
+                format!("a message came back at {} whose past was forgotten; `--hold all` keeps it", seconds(at.0));
+            judgement = judgement.doubted(why);
+        }
         let judgement = match &beyond {
             Some(beyond) if excused && !(open && judgement.is_undecided()) => judgement.excused(&beyond.why),
             _ => judgement,
@@ -289,6 +295,24 @@ fn is_excused(name: Invariant, forgetful: bool) -> bool {
         Invariant::OneLeaderPerTerm => forgetful,
         _ => true,
     }
+}
+
+/// Whether it holds what becomes of a message against what happened to it before.
+fn follows_messages(name: Invariant) -> bool {
+    use Invariant as I;
+    matches!(
+        name,
+        I::NoPhantom
+            | I::NoFreshDuplicate
+            | I::AttemptsBound
+            | I::SingleOwner
+            | I::PublisherOrder
+            | I::RequeueOrder
+            | I::DeliveryCount
+            | I::SettleApplied
+            | I::QueueLinearizable
+            | I::ChangeApplied
+    )
 }
 
 /// The history before `at`.

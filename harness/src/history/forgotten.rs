@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use ferret_reports::{InvariantResult, Service};
+use ferret_reports::{InvariantResult, Quantiles, Service};
 use rangemap::RangeSet;
 use warren::platform::GroupId;
 
-use super::{ClientId, MessageId, Nanos};
+use super::{ChannelId, ClientId, MessageId, Nanos};
 
 /// The default is that of a whole history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,6 +22,10 @@ pub struct Forgotten {
     /// Messages that are missing, by their numbers in their queues and by their publishers' names for them.
     pub(crate) numbers: BTreeMap<GroupId, RangeSet<u64>>,
     pub(crate) sequences: BTreeMap<(ClientId, u32), RangeSet<u64>>,
+    /// The delivery tags that they had on channels which live on.
+    pub(crate) tags: BTreeMap<ChannelId, RangeSet<u64>>,
+    /// When one of them was seen again, if that event is gone too.
+    pub(crate) came_back: Option<Nanos>,
     /// How many copies of them queues had.
     pub(crate) copies: u64,
     /// What each invariant had checked, less what it checks of the events that are left.
@@ -29,8 +33,17 @@ pub struct Forgotten {
     pub(crate) allowed: Allowed,
     /// Invariants that were found violated.
     pub(crate) violated: Vec<InvariantResult>,
-    /// What publishers met, for the page: the publishes that are left no longer show it.
+    pub(crate) overview: Overview,
+}
+
+/// What the page shows in place of the events.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Overview {
+    /// What publishers met.
     pub(crate) service: Service,
+    /// For each bucket of the record: how long deliveries took, and the most messages that each queue had.
+    pub(crate) deliveries: Vec<Option<Quantiles>>,
+    pub(crate) depths: BTreeMap<GroupId, Vec<u64>>,
 }
 
 /// How often something happened that is worth a remark.
@@ -50,6 +63,12 @@ impl Forgotten {
 
     pub(crate) fn has_message(&self, id: MessageId) -> bool {
         self.sequences.get(&(id.publisher, id.attempt)).is_some_and(|sequences| sequences.contains(&id.sequence))
+    }
+
+    /// The first attempt to publish the same that came later and is forgotten, so that somebody has received it.
+    pub(crate) fn retry_of(&self, id: MessageId) -> Option<u32> {
+        let mut later = self.sequences.range((id.publisher, id.attempt)..=(id.publisher, u32::MAX));
+        later.find(|(_, sequences)| sequences.contains(&id.sequence)).map(|((_, attempt), _)| *attempt)
     }
 
     /// The queue's numbers above `after` and up to `last` that are not forgotten.

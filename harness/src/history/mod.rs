@@ -17,7 +17,7 @@ use warren::{
     queue::Reason,
 };
 
-pub(crate) use self::forgotten::Allowed;
+pub(crate) use self::forgotten::{Allowed, Overview};
 pub use self::{forgotten::Forgotten, spool::Spool};
 
 /// Virtual nanoseconds since the start of the simulation; in what a run leaves, since the beginning of its load.

@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, BufWriter, Seek, Write},
+    path::Path,
 };
 
 use flate2::{Compression, write::GzEncoder};
@@ -33,12 +34,12 @@ impl<W: Write> Lines<W> {
     }
 }
 
-/// Writes to a file without a name in the folder for temporary files, which goes when it is closed.
+/// Writes to a file without a name, which goes when it is closed.
 pub(crate) struct Spooling(io::Result<Lines<File>>);
 
 impl Spooling {
-    pub(crate) fn new() -> Self {
-        Self(tempfile::tempfile().map(Lines::new))
+    pub(crate) fn new(folder: &Path) -> Self {
+        Self(tempfile::tempfile_in(folder).map(Lines::new))
     }
 
     /// A failure gives the room back, and shows in [`Spool::copy_to`]: the run goes on to its verdict.
@@ -65,10 +66,7 @@ impl Spool {
     /// # Errors
     /// Also that which kept them from being written while the run lasted.
     pub fn copy_to(&self, to: &mut File) -> io::Result<()> {
-        let mut file = self.0.as_ref().map_err(|error| {
-            let folder = std::env::temp_dir();
-            io::Error::other(format!("its events could not be kept in {} (TMPDIR): {error}", folder.display()))
-        })?;
+        let mut file = self.0.as_ref().map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
         file.rewind()?;
         io::copy(&mut file, to).map(drop)
     }

@@ -1,7 +1,10 @@
 //! Takes the events of a long run as they come: writes them to disk, measures and judges them, and keeps what is not
 //! settled. It works on a thread of its own, which the simulation only ever waits for.
 
-use std::sync::mpsc::{self, Receiver, SyncSender};
+use std::{
+    path::Path,
+    sync::mpsc::{self, Receiver, SyncSender},
+};
 
 use super::{
     cast,
@@ -61,7 +64,7 @@ pub(super) struct Clerk {
 
 impl Clerk {
     /// Takes all batches. `None` if there was none: the run is short.
-    pub(super) fn serve(from: &Receiver<Option<History>>, scenario: &Scenario, spools: bool) -> Option<Self> {
+    pub(super) fn serve(from: &Receiver<Option<History>>, scenario: &Scenario, spool: Option<&Path>) -> Option<Self> {
         let mut batches = from.iter().map_while(|batch| batch);
         let first = batches.next()?;
         let config = CheckConfig { liveness_bound: scenario.run.liveness };
@@ -69,7 +72,7 @@ impl Clerk {
         let mut clerk = Self {
             along: Along::new(first.without_events(), config, first.events.len()),
             meter: Meter::new(&first, &cast::names(scenario).1, planned),
-            spool: spools.then(Spooling::new),
+            spool: spool.map(Spooling::new),
         };
         for batch in [first].into_iter().chain(batches) {
             clerk.note(&batch);
@@ -83,8 +86,8 @@ impl Clerk {
         self.note(&last);
         let History { events, stored_at_end, samples, .. } = last;
         let mut history = History { stored_at_end, samples, ..self.along.finish(events) };
-        let figures = self.meter.finish(&history);
-        history.forgotten.service = figures.service.clone();
+        let mut figures = self.meter.finish(&history);
+        history.forgotten.overview = std::mem::take(&mut figures.overview);
         (history, figures, self.spool.map(Spooling::finish))
     }
 

@@ -11,7 +11,9 @@ use ferret_reports::{Channel, EventLog, Gaps, Outcome, Publish, Receipt, Replica
 use warren::platform::{GroupId, NodeId, Observation};
 
 use super::measure;
-use crate::history::{ChannelId, Delivery, Event, EventKind, Forgotten, History, MessageId, Nanos, QueueId, Settle};
+use crate::history::{
+    ChannelId, Delivery, Event, EventKind, Forgotten, History, MessageId, Nanos, Overview, QueueId, Settle,
+};
 
 /// Enough deliveries to tell one channel from another.
 const COMPARED_MAX: usize = 64;
@@ -38,8 +40,7 @@ pub fn event_log(history: &History) -> EventLog {
     let forgotten = &history.forgotten;
     if forgotten.events > 0 {
         count_forgotten(&mut reading, forgotten);
-        let (until_ns, events, service) = (forgotten.until.0, forgotten.events, forgotten.service.clone());
-        reading.log.gaps = Some(Gaps { until_ns, events, service });
+        reading.log.gaps = Some(gaps(&reading, forgotten));
     }
     reading.log
 }
@@ -212,6 +213,20 @@ impl Reading {
             | Observation::Fatal { .. } => return,
         };
         self.replica(at, node, group, kind, what, more);
+    }
+}
+
+fn gaps(reading: &Reading, forgotten: &Forgotten) -> Gaps {
+    let Overview { service, deliveries, depths } = forgotten.overview.clone();
+    let retry = |(id, row): (&MessageId, &u32)| Some((*row, forgotten.retry_of(*id)?));
+    Gaps {
+        until_ns: forgotten.until.0,
+        events: forgotten.events,
+        objection: forgotten.objection.clone(),
+        service,
+        deliveries,
+        depths: depths.into_iter().filter_map(|(group, peaks)| Some((*reading.groups.get(&group)?, peaks))).collect(),
+        retried: reading.published.iter().filter_map(retry).collect(),
     }
 }
 

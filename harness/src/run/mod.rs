@@ -14,6 +14,7 @@ mod venue;
 mod verdict;
 
 use std::{
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -75,8 +76,8 @@ pub struct RunOptions {
     pub packets: bool,
     /// From so many events on, the run is judged as it goes and forgets what is settled. `None`: it holds them all.
     pub hold: Option<usize>,
-    /// A run that forgets events writes them all to a temporary file.
-    pub spool: bool,
+    /// A run that forgets events writes them all to a file without a name in this folder.
+    pub spool: Option<&'static Path>,
 }
 
 /// What a run leaves.
@@ -133,12 +134,12 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
 fn with_clerk<T>(
     scenario: &Scenario,
     hold: usize,
-    spools: bool,
+    spool: Option<&Path>,
     play: impl FnOnce(Option<Handover>) -> Result<T, SimError>,
 ) -> (Result<T, SimError>, Option<Clerk>, Option<Duration>) {
     let (handover, batches) = Handover::new(hold);
     thread::scope(|scope| {
-        let serve = move || (Clerk::serve(&batches, scenario, spools), thread_cpu());
+        let serve = move || (Clerk::serve(&batches, scenario, spool), thread_cpu());
         let clerk = match thread::Builder::new().name("clerk".to_owned()).spawn_scoped(scope, serve) {
             Ok(clerk) => clerk,
             Err(error) => return (Err(sim::no_thread(error)), None, None),

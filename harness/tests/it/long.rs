@@ -100,6 +100,8 @@ fn is_found_late(history: &History, name: Invariant) {
     let result = check::check(&left, &CheckConfig::default(), &[name]).remove(0);
     let said = result.explanation.unwrap_or_default();
     assert!(result.verdict == InvariantVerdict::Violated && said.contains("settled before"), "{name:?}: {said}");
+    let count = check::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
+    assert_eq!(count.verdict, InvariantVerdict::Undecided, "nobody knows how often it was put back before");
 }
 
 #[test]
@@ -135,6 +137,24 @@ fn a_message_that_comes_back_long_after_it_was_forgotten_is_a_violation() {
 }
 
 #[test]
+fn a_delivery_tag_that_is_used_again_long_after_is_a_violation() {
+    let text = r#"
+version = 1
+name = "tags"
+sabotage = "tags-begin-anew"
+run = { duration = "90s", tick = "10ms" }
+cluster = { nodes = 3, compact-after = 32 }
+queues = [{ name = "orders" }]
+publishers = [{ name = "pub", count = 2, queue = "orders", rate = 8 }]
+consumers = [{ name = "con", count = 2, queue = "orders", requeue = 0.1, work = "10ms..150ms", prefetch = 5 }]
+timeline = { steps = [{ at = "30s", partition = { isolate = "leader:orders" }, for = "40s" }] }
+"#;
+    let history = play::run(&play::parse(text), 1).history;
+    assert_eq!(violated(&history), ["settle-applied"]);
+    assert_eq!(violated(&check::left_of(&history, &CheckConfig::default(), 1_000)), ["settle-applied"]);
+}
+
+#[test]
 fn the_folder_of_a_run_that_forgot_has_every_event_and_explains_any_message() {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let path = |name: &str| folder.path().join(name).to_string_lossy().into_owned();
@@ -156,6 +176,7 @@ fn the_folder_of_a_run_that_forgot_has_every_event_and_explains_any_message() {
         let (_, rest) = page.split_once(&format!("<section id={id}>")).expect("the page has the section");
         rest[..rest.find(if id == "losses" { "</p>" } else { "</section>" }).expect("it ends")].to_owned()
     };
+    assert!(page.contains("a later attempt was received") && !page.contains("nobody was there to see it"));
     for id in ["silences", "recoveries", "losses"] {
         assert_eq!(section(&page, id), section(&whole_page, id));
     }

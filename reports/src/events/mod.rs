@@ -7,9 +7,11 @@
 mod column;
 mod pack;
 
+use std::collections::BTreeMap;
+
 pub(crate) use pack::Packed;
 
-use crate::Service;
+use crate::{Quantiles, Service};
 
 /// The events of one run, each table in order of time.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -39,6 +41,14 @@ pub struct Gaps {
     pub events: u64,
     /// What publishers met in the whole run.
     pub service: Service,
+    /// Why nothing could be forgotten for a while, if so.
+    pub objection: Option<String>,
+    /// For each bucket of the record's latency: how long deliveries took, and the most messages that each group had.
+    /// A group's last figure stands for all later buckets.
+    pub deliveries: Vec<Option<Quantiles>>,
+    pub depths: BTreeMap<u32, Vec<u64>>,
+    /// By their rows, publishes of which a later attempt was received and is forgotten: that attempt.
+    pub retried: BTreeMap<u32, u32>,
 }
 
 /// One life of a client's AMQP channel.

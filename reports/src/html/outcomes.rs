@@ -19,6 +19,8 @@ enum Fate {
     Received,
     /// Another attempt of the same message was confirmed; this one left no trace.
     Retried,
+    /// Another attempt was received, in a part of a long run that is forgotten.
+    Replaced,
     /// Nobody ever saw it.
     Vanished,
 }
@@ -28,6 +30,7 @@ impl Fate {
         match self {
             Self::Received => ("good", "it took effect: a client received it"),
             Self::Retried => ("good", "it took no effect: a later attempt was confirmed in its place"),
+            Self::Replaced => ("good", "it took no effect: a later attempt was received in its place"),
             Self::Vanished => ("void", "it took no effect, or nobody was there to see it"),
         }
     }
@@ -51,11 +54,13 @@ pub(super) fn ledger(run: &RunRecord, log: &EventLog) -> String {
                 refused or returned.</p></section>\n"
             .to_owned();
     }
+    let retry = |row: usize| log.gaps.as_ref()?.retried.get(&u32::try_from(row).ok()?);
     let fate = |row: usize| {
         let publish = &log.publishes[row];
         match first_receipt[row] {
             Some(_) => Fate::Received,
             None if confirmed.contains_key(&(publish.client, publish.sequence)) => Fate::Retried,
+            None if retry(row).is_some() => Fate::Replaced,
             None => Fate::Vanished,
         }
     };
@@ -98,7 +103,9 @@ pub(super) fn ledger(run: &RunRecord, log: &EventLog) -> String {
                 let attempt = confirmed[&(publish.client, publish.sequence)];
                 format!("never seen; attempt {attempt} was confirmed")
             }
-            _ => "never seen".to_owned(),
+            _ => {
+                retry(*row).map_or("never seen".to_owned(), |later| format!("never seen; attempt {later} was received"))
+            }
         };
         let _ = write!(
             out,

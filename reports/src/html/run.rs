@@ -9,7 +9,7 @@ use super::{
     tables, tone, witness,
 };
 use crate::{
-    EventLog, Gaps, InvariantVerdict, RunRecord,
+    EventLog, Gaps, InvariantVerdict, Quantiles, RunRecord,
     escape::{html, json_in_script},
     events::Packed,
     finding,
@@ -53,22 +53,30 @@ impl Events {
     }
 }
 
-/// What the charts show of the time with gaps: the record's buckets.
+/// What the charts show of the time with gaps, bucket by bucket.
 fn coarse(run: &RunRecord, gaps: &Gaps) -> serde_json::Value {
-    let buckets = run.latency.buckets.iter().map(|bucket| {
-        let confirm = bucket.confirm.map(|confirm| [confirm.p50_ns, confirm.p99_ns, confirm.max_ns]);
-        json!([bucket.published, bucket.confirmed, bucket.delivered, confirm])
-    });
+    let three = |of: &Option<Quantiles>| of.map(|of| [of.p50_ns, of.p99_ns, of.max_ns]);
+    let buckets = || run.latency.buckets.iter();
+    let objection =
+        gaps.objection.as_ref().map(|why| sentence(&format!(" For a while it could forget nothing: {why}")));
     let words = format!(
         "This run is long. Up to {}, the page lacks {} events of messages that were received and settled, and of old \
-         log entries. All of them were judged and counted. There, confirms and throughput are drawn in steps of {}, and \
-         what is pale shows only the events that are left. With --hold all, a page has every event.",
+         log entries. All of them were judged and counted. There, charts are drawn in steps of {}, and what is pale \
+         shows only the events that are left. With --hold all, a page has every event.{}",
         instant_short(gaps.until_ns),
         count(gaps.events),
-        duration(run.latency.bucket_ns)
+        duration(run.latency.bucket_ns),
+        objection.unwrap_or_default()
     );
-    let buckets: Vec<_> = buckets.collect();
-    json!({ "until": gaps.until_ns, "every": run.latency.bucket_ns, "buckets": buckets, "words": words })
+    json!({
+        "until": gaps.until_ns,
+        "every": run.latency.bucket_ns,
+        "counts": buckets().map(|it| [it.published, it.confirmed, it.delivered]).collect::<Vec<_>>(),
+        "confirms": buckets().map(|it| three(&it.confirm)).collect::<Vec<_>>(),
+        "deliveries": gaps.deliveries.iter().map(three).collect::<Vec<_>>(),
+        "depths": gaps.depths,
+        "words": words,
+    })
 }
 
 /// The body of the page.

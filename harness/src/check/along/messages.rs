@@ -19,7 +19,7 @@ use crate::{
             settles::{End, ends, words},
         },
     },
-    history::{ChannelId, EventKind, Forgotten, MessageId, PublishOutcome},
+    history::{ChannelId, EventKind, Forgotten, MessageId, Nanos, PublishOutcome},
 };
 
 /// A message as its queue knows it.
@@ -71,8 +71,28 @@ pub(super) fn forget(
             }
         }
     }
+    for (channel, pair) in &pairs {
+        for (tag, given) in &pair.sent {
+            if forgotten.has_number(given.group, given.message) {
+                forgotten.tags.entry(*channel).or_default().insert(*tag..tag + 1);
+            }
+        }
+    }
+    forgotten.tags.retain(|channel, _| !is_lost(ledger, reach, *channel));
     mark(reach, &pairs, forgotten, goes);
     mark_gets(ledger, reach, goes);
+}
+
+/// When a message that is forgotten was first given away, put back or received again.
+pub(in crate::check) fn came_back(ledger: &Ledger<'_>) -> Option<Nanos> {
+    let forgotten = &ledger.history.forgotten;
+    if forgotten.came_back.is_some() || forgotten.copies == 0 {
+        return forgotten.came_back;
+    }
+    let facts = ledger.tape().queues.values().flat_map(|tape| &tape.facts);
+    let inside = facts.filter(|fact| number_named(fact.what).is_some_and(|(group, n)| forgotten.has_number(group, n)));
+    let outside = ledger.sightings.iter().filter(|it| it.delivery.message.is_some_and(|id| forgotten.has_message(id)));
+    inside.map(|fact| fact.at).chain(outside.map(|seen| seen.received)).min().map(|at| ledger.time(at))
 }
 
 /// The messages that their queues have settled, and of which no node and no client can say anything more.
@@ -226,7 +246,7 @@ fn mark(reach: &Reach<'_>, pairs: &BTreeMap<ChannelId, Paired>, forgotten: &Forg
                 number_named(observation).is_some_and(|(group, number)| forgotten.has_number(group, number))
             }
             _ => false,
-        };
+        } && reach.covers(at);
     }
 }
 

@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use ferret_reports::{InvariantResult, WitnessEvent, WitnessKind};
 use rangemap::RangeSet;
 
+pub(super) use self::messages::came_back;
 use super::{
     CheckConfig, Invariant,
     evidence::ledger::{Ledger, Position},
@@ -216,7 +217,7 @@ fn horizon(ledger: &Ledger<'_>, young: u64) -> Position {
 
 fn without_settled(ledger: &Ledger<'_>, reach: &Reach<'_>) -> History {
     let history = ledger.history;
-    let mut forgotten = history.forgotten.clone();
+    let mut forgotten = Forgotten { came_back: came_back(ledger), ..history.forgotten.clone() };
     let mut goes = vec![false; reach.horizon];
     let entries = entries::Entries::new(ledger, reach);
     messages::forget(ledger, reach, &entries, &mut forgotten, &mut goes);

@@ -93,6 +93,14 @@ impl Judgement {
         matches!(self.outcome, Outcome::Undecided(_))
     }
 
+    /// The same, but what seems to hold is not known to, for this reason.
+    pub(crate) fn doubted(self, why: String) -> Self {
+        match self.outcome {
+            Outcome::Holds(_) => Self::undecided(self.checked, self.unit, why),
+            _ => self,
+        }
+    }
+
     /// The same, but what is violated could not be kept, for this reason; nor could what may be.
     pub(crate) fn excused(self, why: &str) -> Self {
         match self.outcome {

@@ -24,7 +24,7 @@ use crate::{
         evidence::{
             ledger::{Ledger, Position},
             pairing::{self, Given, Paired, Reused},
-            verdict::{Judgement, Witness},
+            verdict::{Judgement, Witness, seconds},
         },
         queues::{
             closing::forgotten_acks,
@@ -70,6 +70,9 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
         if let Some(reused) = &paired.reused {
             return Judgement::violated(checked, UNIT, ambiguous(ledger, channel, paired.node, reused));
         }
+        if let Some(witness) = used_long_before(ledger, channel, &paired) {
+            return Judgement::violated(checked, UNIT, witness);
+        }
         let words = words.remove(&channel).unwrap_or_default();
         let witness = lost(ledger, channel, &paired, &words, &ends, &mut checked).or_else(|| {
             let silent = takes_without_acks.contains(&channel);
@@ -101,6 +104,27 @@ fn ambiguous(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &Reu
         name(reused.second)
     );
     Witness { sentence, events: vec![reused.at] }
+}
+
+/// The same for a tag whose first delivery a long run has forgotten.
+fn used_long_before(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) -> Option<Witness> {
+    let forgotten = &ledger.history.forgotten;
+    let used = forgotten.tags.get(&channel)?;
+    let (&tag, given) = paired.sent.iter().find(|(tag, _)| used.contains(tag))?;
+    let is_it = |what: &Observation| matches!(*what, Observation::Delivered { channel, tag: its, .. } if (channel, its) == (paired.number, tag));
+    let mut sent = ledger.tape().deliveries.iter().filter(|fact| fact.at > paired.opened && fact.node == paired.node);
+    let at = sent.find(|fact| is_it(fact.what))?.at;
+    let sentence = format!(
+        "{} used delivery tag {tag} twice on channel {} of {}: before {}, and at {} for message {} of {}",
+        paired.node,
+        channel.0,
+        ledger.client(channel),
+        seconds(forgotten.until.0),
+        ledger.clock(at),
+        given.message,
+        ledger.group(given.group)
+    );
+    Some(Witness { sentence, events: vec![at] })
 }
 
 /// Every attempt that was given away: `None` if it is held to the end.

@@ -53,7 +53,8 @@ type Events<'a> = (&'a History, Option<&'a Spool>);
 /// A disk that fills up in the midst of a sweep takes its files, not its verdicts: what cannot be written is noted, no
 /// run is begun any more, and the call tells what it knows and ends with [`Artifacts::conclude`].
 pub(crate) struct Artifacts {
-    folder: PathBuf,
+    /// Never freed, so that the options of runs, which are copied from thread to thread, can name it.
+    folder: &'static Path,
     lock: Option<OutLock>,
     /// Of the first file that could not be written.
     unwritten: OnceLock<io::Error>,
@@ -80,7 +81,7 @@ impl Artifacts {
     fn hold(folder: PathBuf) -> io::Result<Self> {
         make_folder(&folder)?;
         let lock = OutLock::take(&folder)?;
-        Ok(Self { folder, lock, unwritten: OnceLock::new() })
+        Ok(Self { folder: folder.leak(), lock, unwritten: OnceLock::new() })
     }
 
     /// The same, without what a former call has left there. `inputs` are files and folders that are still to be read.
@@ -136,7 +137,7 @@ impl Artifacts {
     pub(crate) fn conclude(&self, code: u8, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
         if self.lock.as_ref().is_some_and(|lock| !lock.stands()) {
             let why = io::Error::new(io::ErrorKind::NotFound, "somebody has removed what was in it meanwhile");
-            self.note(Err(at("leave results in", &self.folder)(why)));
+            self.note(Err(at("leave results in", self.folder)(why)));
         }
         let Some(error) = self.unwritten() else {
             if format == MessageFormat::Human {
@@ -149,8 +150,8 @@ impl Artifacts {
         refuse(&why, exit::USAGE, format, streams)
     }
 
-    pub(crate) fn folder(&self) -> &Path {
-        &self.folder
+    pub(crate) fn folder(&self) -> &'static Path {
+        self.folder
     }
 
     pub(crate) fn report(&self) -> PathBuf {

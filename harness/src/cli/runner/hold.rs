@@ -16,7 +16,7 @@ const LEAST: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct HoldArg {
-    /// From so many events on, a run is judged as it goes and forgets what is settled; `all` holds its whole history in
+    /// Of a history with more events than these (1000 at least), forget what is settled; `all` holds the whole of it in
     /// memory, at about 130 bytes an event
     #[arg(long, value_name = "EVENTS", default_value = "2000000", value_parser = parser)]
     hold: usize,

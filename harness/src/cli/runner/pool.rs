@@ -180,8 +180,9 @@ impl<S: Simulate> Pool<'_, S> {
         first.record
     }
 
-    fn simulate(&self, job: &Job<'_>, spool: bool, progress: &Progress) -> Simulated<S::Event> {
+    fn simulate(&self, job: &Job<'_>, spools: bool, progress: &Progress) -> Simulated<S::Event> {
         let sabotage = job.sabotage.or(self.request.sabotage);
+        let spool = spools.then(|| self.artifacts.folder());
         let request = RunOptions { sabotage, record_trace: job.twice, spool, ..self.request };
         simulate_apart(self.simulate, job.scenario, job.seed, &request, self.interrupt, progress).0
     }

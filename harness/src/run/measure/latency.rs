@@ -29,15 +29,18 @@ pub(super) fn bucket_length(end: Nanos) -> u64 {
 pub(super) struct Latencies {
     bucket_ns: u64,
     buckets: Vec<LatencyBucket>,
-    /// The confirms of the last bucket.
-    latest: Histogram<u64>,
+    /// How long deliveries took in each bucket that is closed.
+    deliveries: Vec<Option<Quantiles>>,
+    /// The confirms and the deliveries of the last bucket.
+    latest: [Histogram<u64>; 2],
     confirm: Histogram<u64>,
     end_to_end: Histogram<u64>,
 }
 
 impl Latencies {
     pub(super) fn new(bucket_ns: u64) -> Self {
-        Self { bucket_ns, buckets: Vec::new(), latest: histogram(), confirm: histogram(), end_to_end: histogram() }
+        let (buckets, deliveries, latest) = (Vec::new(), Vec::new(), [histogram(), histogram()]);
+        Self { bucket_ns, buckets, deliveries, latest, confirm: histogram(), end_to_end: histogram() }
     }
 
     pub(super) fn published(&mut self, at: Nanos) {
@@ -47,7 +50,7 @@ impl Latencies {
     pub(super) fn confirmed(&mut self, at: Nanos, sent: Nanos) {
         self.bucket(at).confirmed += 1;
         self.confirm.saturating_record(at.0 - sent.0);
-        self.latest.saturating_record(at.0 - sent.0);
+        self.latest[0].saturating_record(at.0 - sent.0);
     }
 
     /// `sent`: when it was published, if this is its first delivery.
@@ -55,20 +58,22 @@ impl Latencies {
         self.bucket(at).delivered += 1;
         if let Some(sent) = sent {
             self.end_to_end.saturating_record(at.0 - sent.0);
+            self.latest[1].saturating_record(at.0 - sent.0);
         }
     }
 
-    /// All but what concerns service.
-    pub(super) fn finish(mut self, end: Nanos) -> Latency {
+    /// All but what concerns service; and how long deliveries took in each bucket.
+    pub(super) fn finish(mut self, end: Nanos) -> (Latency, Vec<Option<Quantiles>>) {
         self.bucket(end);
         self.close_bucket();
-        Latency {
+        let latency = Latency {
             bucket_ns: self.bucket_ns,
             buckets: self.buckets,
             confirm: quantiles(&self.confirm),
             end_to_end: quantiles(&self.end_to_end),
             ..Latency::default()
-        }
+        };
+        (latency, self.deliveries)
     }
 
     fn bucket(&mut self, at: Nanos) -> &mut LatencyBucket {
@@ -81,9 +86,10 @@ impl Latencies {
     }
 
     fn close_bucket(&mut self) {
-        if let Some(last) = self.buckets.last_mut().filter(|_| !self.latest.is_empty()) {
-            last.confirm = quantiles(&self.latest);
-            self.latest.reset();
+        let [confirms, deliveries] = self.latest.each_mut().map(|latest| quantiles(latest).inspect(|_| latest.reset()));
+        self.deliveries.resize(self.buckets.len(), None);
+        if let (Some(bucket), Some(last)) = (self.buckets.last_mut(), self.deliveries.last_mut()) {
+            (bucket.confirm, *last) = (confirms, deliveries);
         }
     }
 }

@@ -7,12 +7,12 @@ mod sometimes;
 
 use std::collections::BTreeMap;
 
-use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Service, Timeline};
+use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
 
 use self::{growth::Depths, latency::Latencies, service::Waiting, sometimes::Reached};
 use super::timeline::{ClientRole, Lanes};
 use crate::{
-    history::{Event, EventKind, History, MessageId, Nanos, PublishOutcome, QueueId},
+    history::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId},
     scenario::Sometimes,
 };
 
@@ -26,7 +26,7 @@ pub(super) struct Figures {
     pub(super) throughput_min: Option<u32>,
     /// A queue of which no client would notice that it is down.
     pub(super) unwatched: Option<String>,
-    pub(super) service: Service,
+    pub(super) overview: Overview,
 }
 
 impl Figures {
@@ -70,7 +70,7 @@ impl Meter {
             counts: MessageCounts::default(),
             latencies: Latencies::new(bucket_ns),
             waiting: Waiting::default(),
-            depths: Depths::default(),
+            depths: Depths::new(bucket_ns),
             reached: Reached::default(),
             lanes: Lanes::new(history, roles, bucket_ns),
         }
@@ -98,7 +98,7 @@ impl Meter {
             }
             EventKind::Settle { .. } => self.counts.settled += 1,
             EventKind::DrainBegan => self.draining = true,
-            EventKind::Observed { ref observation, .. } => self.depths.see(observation),
+            EventKind::Observed { ref observation, .. } => self.depths.see(at, observation),
             _ => {}
         }
     }
@@ -119,19 +119,20 @@ impl Meter {
 
     /// `history` is what is left of the events, with the samples.
     pub(super) fn finish(self, history: &History) -> Figures {
-        let mut latency = self.latencies.finish(self.now);
+        let (mut latency, deliveries) = self.latencies.finish(self.now);
+        let (growth, depths) = self.depths.finish(history);
         let unwatched = self.waiting.unwatched().and_then(|queue| history.queues.get(queue.0 as usize).cloned());
         let throughput_min = self.waiting.throughput_min();
         let service = self.waiting.finish(self.now, &history.queues, &mut latency);
         Figures {
             messages: self.counts,
             latency,
-            growth: self.depths.finish(history),
+            growth,
             timeline: self.lanes.finish(self.now),
             sometimes: self.reached.finish(history),
             throughput_min,
             unwatched,
-            service,
+            overview: Overview { service, deliveries, depths },
         }
     }
 }

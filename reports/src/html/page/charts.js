@@ -14,9 +14,8 @@ const decadesOf = (values) => {
 };
 
 /** A logarithmic chart of how long something took: points when near, quantiles per bucket always. */
-function latencyChart(run, layout, index, latency, { unanswered, select, gaps }) {
-  const coarse = (gaps?.buckets ?? []).flatMap(([, , , quantiles]) => quantiles ?? []).map((value) => value / 1e6);
-  const [low, high] = decadesOf(gaps ? [...coarse, ...latency.value] : latency.value);
+function latencyChart(run, layout, index, latency, { unanswered, select, gaps, steps }) {
+  const [low, high] = decadesOf(gaps ? [...steps.flatMap((one) => one ?? []).map((ns) => ns / 1e6), ...latency.value] : latency.value);
   const silences = layout.silences ?? [];
   const y = (value, top, height) => top + height - (Math.log10(Math.max(value, 0.01)) - low) / (high - low) * height;
   const inSight = (plot) => [lowerBound(latency.at, plot.from), lowerBound(latency.at, plot.to)];
@@ -29,13 +28,12 @@ function latencyChart(run, layout, index, latency, { unanswered, select, gaps })
     let at = first;
     for (let x = plot.left; x < plot.right; x += width) {
       const next = lowerBound(latency.at, plot.at(x + width), at, last);
-      const bucket = coarseAt(gaps, plot.at(x));
-      if (bucket) {
+      const within = coarse(gaps, plot.at(x), plot.at(x + width));
+      if (within) {
         // A pixel may be longer than a bucket: a peak is not to be missed.
-        const [from, to] = [x, x + width].map((edge) => Math.floor(plot.at(edge) * 1e6 / gaps.every));
-        const within = gaps.buckets.slice(from, to + 1).map((one) => one[3]).filter(Boolean);
-        const [p50, p99, max] = [0, 1, 2].map((q) => Math.max(...within.map((one) => one[q])) / 1e6);
-        found.push(within.length ? { x: x + width / 2, p50, p99, max } : null);
+        const known = steps.slice(...within).filter(Boolean);
+        const [p50, p99, max] = [0, 1, 2].map((q) => Math.max(...known.map((one) => one[q])) / 1e6);
+        found.push(known.length ? { x: x + width / 2, p50, p99, max } : null);
       } else if (next > at) {
         const values = new Float64Array(Math.ceil((next - at) / stride));
         for (let i = at, n = 0; i < next; i += stride) values[n++] = latency.value[i];
@@ -133,8 +131,8 @@ function latencyChart(run, layout, index, latency, { unanswered, select, gaps })
       const [first, last] = inSight(plot);
       const i = last - first <= POINTS_MAX ? this.near(at, py, plot, top, height) : -1;
       if (i >= 0) return [["message", index.messageName(latency.rows[i])], ["took", duration(latency.value[i])]];
-      const [, confirmed, , quantiles] = coarseAt(gaps, at) ?? [];
-      if (quantiles) return [...["p50", "p99", "max"].map((name, q) => [name, duration(quantiles[q] / 1e6)]), ["of", some(confirmed, "message")]];
+      const step = steps?.[coarse(gaps, at)?.[0]];
+      if (step) return [...["p50", "p99", "max"].map((name, q) => [name, duration(step[q] / 1e6)]), ["over", duration(gaps.every / 1e6)]];
       const slack = Math.max(3, Math.ceil(plot.width / 320)) / plot.scale;
       const values = latency.value.slice(lowerBound(latency.at, at - slack), lowerBound(latency.at, at + slack)).sort();
       if (values.length === 0) return [["", "nothing here"]];
@@ -181,8 +179,8 @@ function throughputChart(tables, index, gaps) {
         let at = lowerBound(times, first * bucket);
         for (let i = 0; i < buckets; i++) {
           const next = lowerBound(times, (first + i + 1) * bucket, at);
-          const coarse = coarseAt(gaps, (first + i) * bucket);
-          found[i] = coarse ? coarse[s] * 1e9 / gaps.every : (next - at) * 1000 / bucket;
+          const step = gaps?.counts[coarse(gaps, (first + i) * bucket)?.[0]];
+          found[i] = step ? step[s] * 1e9 / gaps.every : (next - at) * 1000 / bucket;
           at = next;
         }
         return found;
@@ -206,8 +204,8 @@ function throughputChart(tables, index, gaps) {
     hover(at, x, py, plot) {
       const bucket = bucketOf(plot);
       const from = Math.floor(at / bucket) * bucket;
-      const coarse = coarseAt(gaps, from);
-      if (coarse) return [...series.map(([name], s) => [name, `${count(coarse[s] * 1e9 / gaps.every)}/s`]), ["over", duration(gaps.every / 1e6)]];
+      const step = gaps?.counts[coarse(gaps, from)?.[0]];
+      if (step) return [...series.map(([name], s) => [name, `${count(step[s] * 1e9 / gaps.every)}/s`]), ["over", duration(gaps.every / 1e6)]];
       return [...series.map(([name, times]) =>
         [name, `${count((lowerBound(times, from + bucket) - lowerBound(times, from)) * 1000 / bucket)}/s`]), ["over", duration(bucket)]];
     },
@@ -218,17 +216,25 @@ function throughputChart(tables, index, gaps) {
 const lastBefore = (times, at) => lowerBound(times, at + 1e-9) - 1;
 
 /** How many messages wait in a queue, and how many are unacked, by the node whose consumers hold them. */
-function queueChart(run, queue) {
+function queueChart(run, queue, gaps, peaks = [0]) {
+  /** In the gaps of a long run: the most that it had, ready or not. */
+  const peak = (from, to) => {
+    const within = coarse(gaps, from, to);
+    return within && Math.max(...(within[0] < peaks.length ? peaks.slice(...within) : peaks.slice(-1)));
+  };
   const total = queue.depth.map((depth, i) => depth + queue.held.reduce((sum, held) => sum + held[i], 0));
   return {
     height: 84,
     draw(context, plot, top, height) {
       const pixels = Math.floor(plot.width);
-      const places = new Int32Array(pixels);
+      const [places, tops] = [new Int32Array(pixels), []];
       let most = 1;
       for (let pixel = 0; pixel < pixels; pixel++) {
-        places[pixel] = lastBefore(queue.at, plot.at(plot.left + pixel + 1));
-        if (places[pixel] >= 0) most = Math.max(most, total[places[pixel]]);
+        const [from, to] = [plot.at(plot.left + pixel), plot.at(plot.left + pixel + 1)];
+        const step = peak(from, to);
+        places[pixel] = step === undefined ? lastBefore(queue.at, to) : -1;
+        tops[pixel] = step ?? total[places[pixel]];
+        most = Math.max(most, tops[pixel] ?? 0);
       }
       const y = linearAxis(context, plot, most, top, height);
       const bottom = y(0);
@@ -250,10 +256,11 @@ function queueChart(run, queue) {
       context.strokeStyle = ink.colours.ink;
       context.lineWidth = 1.2;
       context.beginPath();
-      for (let pixel = 0; pixel < pixels; pixel++) if (places[pixel] >= 0) context.lineTo(plot.left + pixel + 0.5, y(total[places[pixel]]));
+      for (let pixel = 0; pixel < pixels; pixel++) if (tops[pixel] !== undefined) context.lineTo(plot.left + pixel + 0.5, y(tops[pixel]));
       context.stroke();
     },
     hover(at) {
+      if (peak(at) !== undefined) return [["at most, ready or unacked", count(peak(at))], ["over", duration(gaps.every / 1e6)]];
       const place = lastBefore(queue.at, at);
       if (place < 0) return [["", "empty"]];
       return [["ready", count(queue.depth[place])],

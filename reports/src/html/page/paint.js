@@ -86,8 +86,9 @@ function veil(context, plot, gaps, top, bottom) {
   context.globalAlpha = 1;
 }
 
-/** The record's bucket at a time in the gaps of a long run: published, confirmed, delivered, quantiles of confirms. */
-const coarseAt = (gaps, at) => gaps && at < gaps.until / 1e6 ? gaps.buckets[Math.floor(at * 1e6 / gaps.every)] : undefined;
+/** The buckets of a long run from one time to another, as bounds of a slice; nothing where it has all events. */
+const coarse = (gaps, from, to = from) => gaps && from < gaps.until / 1e6
+  ? [Math.max(0, Math.floor(from * 1e6 / gaps.every)), Math.floor(to * 1e6 / gaps.every) + 1] : undefined;
 
 /** Slanted lines: what is not there. */
 function hatch(context, x, y, width, height) {

@@ -254,7 +254,7 @@ function keySign(sign) {
 }
 
 /** The whole run in small, with the stretch in sight: drag it, or click to go there. */
-function overviewStrip(run, view, index, panels, host) {
+function overviewStrip(run, view, index, panels, host, gaps) {
   const canvas = element("canvas", { class: "strip", "aria-hidden": "true" });
   host.prepend(canvas);
   const height = 34;
@@ -276,6 +276,7 @@ function overviewStrip(run, view, index, panels, host) {
       context.fillStyle = ink.colours.other;
       context.fillRect(plot.x(at) - 0.5, height - 6, 1.5, 3);
     }
+    if (gaps) veil(context, plot, gaps, 0, height);
     gutterName(context, plot, height / 2, "whole run");
     const [left, right] = [plot.x(view.from), plot.x(view.to)];
     context.fillStyle = ink.colours.card;

@@ -84,8 +84,8 @@ async function openRun() {
   panels.add("clients", "Clients", [["fill busy", "confirmed, or delivered afresh"], ["fill other", "unknown or refused, or redelivered"], ["under n1", "connected to that node"]],
     run.clients.map((_, client) => clientLane(run, layout, tables, index, client, select)), { axis: true, gaps });
   const quantiles = [["line n0", "p50"], ["dashed n1", "p99"], ["dotted faint", "max"], ["point", "a message, when near"]];
-  panels.add("confirm", "Publish to confirm", [...quantiles, ["vote other", "no answer"], ["block", "unavailable"]], latencyChart(run, layout, index, index.confirmLatency, { unanswered: true, select, gaps }));
-  panels.add("delivery", "Publish to delivery", quantiles, latencyChart(run, layout, index, index.deliveryLatency, { unanswered: false, select }), { gaps });
+  panels.add("confirm", "Publish to confirm", [...quantiles, ["vote other", "no answer"], ["block", "unavailable"]], latencyChart(run, layout, index, index.confirmLatency, { unanswered: true, select, gaps, steps: gaps?.confirms }));
+  panels.add("delivery", "Publish to delivery", quantiles, latencyChart(run, layout, index, index.deliveryLatency, { unanswered: false, select, gaps, steps: gaps?.deliveries }));
   panels.add("throughput", "Messages per second", [["dotted faint", "published"], ["line n0", "confirmed"], ["dashed n2", "delivered"]], throughputChart(tables, index, gaps));
   const nodeLines = run.nodes.map((node, i) => [`${["line", "dashed", "dotted"][i % 3]} n${i % NODE_COLOURS}`, node]);
   if (tables.disks.rows > 0) {
@@ -95,11 +95,11 @@ async function openRun() {
   const byNode = run.nodes.map((name, node) => [`fill n${node % NODE_COLOURS}`, `unacked via ${name}`]);
   layout.groups.forEach((name, group) => {
     if (group === 0) return;
-    panels.add(`queue-${group}`, `Queue ${name}`, [["fill busy", "ready"], ...byNode], queueChart(run, index.queues[group]), { gaps });
+    panels.add(`queue-${group}`, `Queue ${name}`, [["fill busy", "ready"], ...byNode], queueChart(run, index.queues[group], gaps, gaps?.depths[group]));
     panels.add(`commit-${group}`, `Commit index of ${name}, by replica`, nodeLines, commitChart(run, index, group),
       { axis: group === layout.groups.length - 1, gaps });
   });
-  overviewStrip(run, view, index, panels, host.parentElement.querySelector(".overview-strip"));
+  overviewStrip(run, view, index, panels, host.parentElement.querySelector(".overview-strip"), gaps);
   view.onChange(tellSpan);
   tellSpan();
 
