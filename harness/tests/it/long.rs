@@ -84,7 +84,7 @@ fn a_run_that_forgets_has_the_verdicts_and_figures_of_one_that_does_not() {
 
 #[test]
 fn a_violation_at_the_beginning_is_still_the_verdict_and_forgetting_goes_on_behind_it() {
-    for bug in [Sabotage::RedeliverWithoutFlag, Sabotage::ConfirmBeforeSync] {
+    for bug in [Sabotage::RedeliverWithoutFlag, Sabotage::SkipSync] {
         let (whole, long) = (run(100, None, Some(bug)), run(100, Some(HOLD), Some(bug)));
         assert_eq!(whole.record.verdict, Verdict::Violated, "{bug:?}");
         let names = |output: &RunOutput| output.record.violated().map(|it| it.name.clone()).collect::<Vec<_>>();
