@@ -7,7 +7,7 @@
 //! DIR/junit.xml, summary.md                   all runs
 //! DIR/SCENARIO/seed-N/run.json                the record
 //! DIR/SCENARIO/seed-N/history.jsonl.gz        a header line, then one event per line
-//! DIR/SCENARIO/seed-N/report.html             this run with all its events
+//! DIR/SCENARIO/seed-N/report.html             this run with the events that it has not forgotten
 //! DIR/SCENARIO/seed-N/drawn.toml              the scenario that the swarm drew for the seed, if one did
 //! ```
 
