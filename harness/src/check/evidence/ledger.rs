@@ -205,6 +205,10 @@ pub(crate) struct Ledger<'h> {
     lacking: BTreeSet<(NodeId, GroupId)>,
     /// When a majority was first lost, and which.
     majority_lost: Option<BeyondRecovery>,
+    /// The voters with which the metadata began.
+    founders: Vec<NodeId>,
+    /// Each time that the last of them lost its disk while the others still lacked theirs. They may begin a new cluster.
+    pub(crate) founders_lost: Vec<Position>,
     tape: OnceCell<Tape<'h>>,
     calm: OnceCell<Calm>,
     declined: OnceCell<BTreeMap<usize, Decliner>>,
@@ -237,6 +241,8 @@ impl<'h> Ledger<'h> {
             deleted: BTreeSet::new(),
             lacking: BTreeSet::new(),
             majority_lost: None,
+            founders: history.nodes.clone(),
+            founders_lost: Vec::new(),
             tape: OnceCell::new(),
             calm: OnceCell::new(),
             declined: OnceCell::new(),
@@ -420,6 +426,9 @@ impl<'h> Ledger<'h> {
                 self.groups.insert(*group, queue.clone());
             }
             EventKind::Observed { observation: Observation::Members { group, index, voters, learners }, .. } => {
+                if (*group, index.0) == (GroupId::META, 0) {
+                    self.founders = voters.to_vec();
+                }
                 let newest = self.members.get(group).is_none_or(|(known, _)| *known < index.0);
                 if newest {
                     self.members.insert(*group, (index.0, [voters.to_vec(), learners.to_vec()]));

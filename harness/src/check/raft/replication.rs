@@ -18,13 +18,15 @@ use crate::{
     history::EventKind,
 };
 
-/// No two nodes lead one group in one term.
+/// No two nodes lead one group in one term. A cluster that founders on empty disks begin counts its terms anew; whether
+/// they might begin one is for [`super::anew`] to say.
 pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "terms with a leader";
-    let mut leaders: BTreeMap<(GroupId, u64), (NodeId, Position)> = BTreeMap::new();
+    let mut leaders: BTreeMap<(usize, GroupId, u64), (NodeId, Position)> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
         let &Observation::BecameLeader { group, term } = observation else { continue };
-        match leaders.entry((group, term.0)) {
+        let cluster = ledger.founders_lost.partition_point(|lost| *lost < at);
+        match leaders.entry((cluster, group, term.0)) {
             Slot::Vacant(slot) => {
                 slot.insert((node, at));
             }

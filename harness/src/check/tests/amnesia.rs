@@ -94,6 +94,19 @@ fn what_was_broken_before_a_majority_was_lost_is_not_excused_by_it() {
 }
 
 #[test]
+fn founders_that_all_lost_their_disks_count_terms_anew_with_one_leader_in_each() {
+    let end = |story: Story| story.healed().wait(20).drained();
+    let lost = || story().tell(N1, leader(1)).wiped(N1).wiped(N2);
+    end(lost().wiped(N3).tell(N2, leader(1))).is(OneLeaderPerTerm, InvariantVerdict::Holds);
+    end(lost().tell(N2, leader(1))).rejected(OneLeaderPerTerm, "n2 became its leader in the same term");
+    let two = lost().wiped(N3).tell(N2, leader(1)).tell(N3, leader(1));
+    end(two).rejected(OneLeaderPerTerm, "n3 became its leader in the same term");
+    let whole = Observation::Whole { group: GroupId::META, index: LogIndex(3) };
+    let one_is_back = lost().tell(N1, whole).wiped(N3).tell(N2, leader(1));
+    end(one_is_back).rejected(OneLeaderPerTerm, "n2 became its leader in the same term");
+}
+
+#[test]
 fn a_lost_majority_does_not_excuse_a_new_beginning_beside_a_node_that_has_the_log() {
     let started = |incarnation| Observation::Started { incarnation };
     let old = || {

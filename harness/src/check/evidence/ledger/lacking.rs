@@ -9,6 +9,9 @@ impl Ledger<'_> {
     pub(super) fn loses(&mut self, node: NodeId, at: Position) {
         self.lacking.extend(self.members.keys().map(|group| (node, *group)));
         self.lacking.insert((node, GroupId::META));
+        if self.founders.contains(&node) && self.founders.iter().all(|founder| self.lacks(*founder, GroupId::META)) {
+            self.founders_lost.push(at);
+        }
         if self.majority_lost.is_none() {
             self.majority_lost = self.majority_lacks().map(|why| BeyondRecovery { at, why });
         }
