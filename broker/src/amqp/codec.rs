@@ -181,8 +181,12 @@ pub(super) fn encode_value(value: &AMQPValue) -> Vec<u8> {
 
 /// Appends a method frame.
 pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
-    let payload = written(gen_class(method)(WriteContext::from(Vec::new())));
-    put_frame(out, FRAME_METHOD, channel, &[&payload]);
+    let start = out.len();
+    put_head(out, FRAME_METHOD, channel, 0);
+    *out = written(gen_class(method)(WriteContext::from(std::mem::take(out))));
+    let size = size_field(out.len() - start - FRAME_HEAD);
+    out[start + FRAME_HEAD - size.len()..start + FRAME_HEAD].copy_from_slice(&size);
+    out.push(FRAME_END);
 }
 
 /// Appends a content header and the body in as many frames as `frame_max` asks for (0: one).
@@ -204,13 +208,20 @@ pub fn put_heartbeat(out: &mut Vec<u8>) {
 fn put_frame(out: &mut Vec<u8>, kind: u8, channel: u16, payload: &[&[u8]]) {
     let size: usize = payload.iter().map(|part| part.len()).sum();
     out.reserve(size + FRAME_OVERHEAD);
-    out.push(kind);
-    out.extend_from_slice(&channel.to_be_bytes());
-    out.extend_from_slice(&u32::try_from(size).expect("a frame is smaller than 4 GiB").to_be_bytes());
+    put_head(out, kind, channel, size);
     for part in payload {
         out.extend_from_slice(part);
     }
     out.push(FRAME_END);
+}
+
+fn put_head(out: &mut Vec<u8>, kind: u8, channel: u16, size: usize) {
+    let ([high, low], [a, b, c, d]) = (channel.to_be_bytes(), size_field(size));
+    out.extend_from_slice(&[kind, high, low, a, b, c, d]);
+}
+
+fn size_field(size: usize) -> [u8; 4] {
+    u32::try_from(size).expect("a frame is smaller than 4 GiB").to_be_bytes()
 }
 
 fn written(result: Result<WriteContext<Vec<u8>>, GenError>) -> Vec<u8> {

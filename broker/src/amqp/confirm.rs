@@ -129,6 +129,9 @@ impl Confirms {
 
     /// What is ready to be told, in as few frames as possible. Each tag is told once.
     pub(super) fn take_ready(&mut self) -> Vec<Confirm> {
+        if self.acked.is_empty() && self.nacked.is_empty() {
+            return Vec::new();
+        }
         // Nacks first: an ack that covers several tags must find the nacked ones already settled.
         let mut ready: Vec<_> = std::mem::take(&mut self.nacked).into_iter().map(|tag| Confirm::Nack { tag }).collect();
         let lowest_open = self.open.first_key_value().map_or(u64::MAX, |(tag, _)| *tag);

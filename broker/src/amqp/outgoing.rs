@@ -22,6 +22,9 @@ use crate::platform::{Platform, Sabotage};
 /// Bytes that wait for the socket before channels pause.
 pub(super) const LIMIT: usize = 1 << 20;
 
+/// The memory of a write is used again for the next one, unless it is more than this: an idle connection keeps it.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
 /// How long the last bytes of an ending connection may take.
 const FAREWELL: Duration = Duration::from_secs(5);
 
@@ -117,8 +120,7 @@ impl Outgoing {
     ) {
         let shared = &*self.shared;
         loop {
-            let mut batch = shared.buffer.take();
-            if batch.is_empty() {
+            if shared.buffer.borrow().is_empty() {
                 if shared.finished.get() {
                     break;
                 }
@@ -135,6 +137,7 @@ impl Outgoing {
                 }
                 continue;
             }
+            let mut batch = shared.buffer.take();
             shared.in_flight.set(batch.len());
             let written = tokio::select! {
                 biased;
@@ -144,7 +147,10 @@ impl Outgoing {
                 } => written.is_ok(),
                 () = self.overdue(&platform) => false,
             };
-            batch.clear();
+            if shared.buffer.borrow().is_empty() && batch.capacity() <= KEPT_BYTES_MAX {
+                batch.clear();
+                shared.buffer.replace(batch);
+            }
             shared.in_flight.set(0);
             if !written {
                 shared.broken.set(true);

@@ -102,8 +102,9 @@ impl<P: Platform> Channel<P> {
         let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > most;
         let refused = groups.extract_if(.., overfull).count() > 0;
         let mut operations = Vec::with_capacity(groups.len());
-        for group in groups {
-            let (channel, mut message) = (self.parts.id, message.clone());
+        let copies = std::iter::repeat_n(message, groups.len());
+        for (group, mut message) in groups.into_iter().zip(copies) {
+            let channel = self.parts.id;
             let delay = addressing.delay.filter(|_| self.cluster().is_waiting_queue(group));
             let delay = delay.map(|delay| tamper::delayed(self.cluster().platform(), delay));
             if delay.is_some() || !addressing.copies.is_empty() && self.routes_again(group) {
@@ -175,6 +176,10 @@ impl<P: Platform> Channel<P> {
             let cluster = self.cluster().clone();
             self.meanwhile(async move { cluster.pass(barrier).await }).await;
         }
+        if exchange.is_empty() && addressing.copies.is_empty() {
+            let group = self.named_queue(publish.routing_key.as_str()).flatten();
+            return Ok(Some(self.living(publish, group.into_iter().collect()).await));
+        }
         if exchange.is_empty() {
             let named: BTreeMap<&str, GroupId> =
                 keys().filter_map(|key| Some((key, self.named_queue(key).flatten()?))).collect();
@@ -221,11 +226,13 @@ impl<P: Platform> Channel<P> {
     /// Leaves out queues of other nodes' clients that are gone, although the metadata has them still, if whoever
     /// publishes wants to know.
     pub(super) async fn living(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
+        if !publish.mandatory {
+            return groups;
+        }
         for group in groups.clone() {
             // It settles nothing. A count would be a use, and keep the queue from expiring.
             let probe = Operation::Settle { channel: self.parts.id, messages: Vec::new(), settle: Settle::Ack };
-            if publish.mandatory
-                && self.cluster().is_foreign(group)
+            if self.cluster().is_foreign(group)
                 && !self.cluster().is_unreachable(group)
                 && self.outcome(group, probe).await.is_err()
                 && self.deleted.contains(&group)

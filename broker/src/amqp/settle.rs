@@ -58,7 +58,11 @@ impl<P: Platform> Channel<P> {
     }
 
     fn settle(&mut self, tag: u64, multiple: bool, settle: Settle) -> Result<(), AmqpError> {
-        let Ok(tags) = self.unacked.reserve(tag, multiple) else {
+        let tags = match self.transaction {
+            Some(_) => self.unacked.reserve(tag, multiple),
+            None => self.unacked.covered(tag, multiple),
+        };
+        let Ok(tags) = tags else {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("unknown delivery tag {tag}")));
         };
         if settle == Settle::Ack && Sabotage::DropAck.strikes(self.cluster().platform(), tag, 20) {

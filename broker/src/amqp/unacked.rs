@@ -160,14 +160,18 @@ impl Unacked {
         self.reserved.clear();
     }
 
-    fn covered(&self, tag: u64, multiple: bool) -> Result<Vec<u64>, UnknownTag> {
+    /// The same tags, for [`Self::take_tags`] at once.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    pub(super) fn covered(&self, tag: u64, multiple: bool) -> Result<Vec<u64>, UnknownTag> {
         let is_free = |tag: &u64| !self.reserved.contains(tag);
         let known = |tag| is_free(&tag) && (self.held.contains_key(&tag) || self.revoked.contains_key(&tag));
         let (first, last) = match (tag, multiple) {
             (0, true) => (0, u64::MAX),
             (_, _) if !known(tag) => return Err(UnknownTag),
             (_, true) => (0, tag),
-            (_, false) => (tag, tag),
+            (_, false) => return Ok(vec![tag]),
         };
         let held = self.held.range(first..=last).map(|(tag, _)| *tag);
         Ok(held.chain(self.revoked.range(first..=last).map(|(tag, _)| *tag)).filter(is_free).collect())

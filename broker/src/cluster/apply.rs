@@ -20,6 +20,10 @@ use crate::{
 /// Of what waits in a queue, so many bytes stay in memory: what is served next. The rest goes to disk as it comes.
 const READY_BYTES_MAX: u64 = 1 << 20;
 
+/// From so many bytes on, all that waits goes there. Its consumers read from disk anyway, and every snapshot would write
+/// again what stays in memory, while publishers wait.
+const BACKLOG_BYTES: u64 = 16 << 20;
+
 impl<P: Platform> Inner<P> {
     pub(super) fn apply_meta(&self, command: &MetaCommand) {
         let bugs = [Sabotage::UnbindsNeighbours, Sabotage::DeleteByName, Sabotage::BoundTwice];
@@ -88,7 +92,7 @@ impl<P: Platform> Inner<P> {
             let mut meta = self.meta.borrow_mut();
             let applied = state.last_applied(self.session);
             meta.state = state;
-            for (sequence, _) in meta.pending.applied(applied, self.platform.now()) {
+            for (sequence, _) in meta.pending.take_applied(applied, self.platform.now()) {
                 if let Some(waiting) = meta.waiting.remove(&sequence) {
                     waiting.send(MetaOutcome::Missed).ok();
                 }
@@ -154,7 +158,7 @@ impl<P: Platform> Inner<P> {
         self.applied.notify_waiters();
     }
 
-    pub(super) fn apply_queue(&self, group: GroupId, now: Option<u64>, command: &Command) {
+    pub(super) fn apply_queue(&self, group: GroupId, now: Option<u64>, command: Command) {
         for operation in &command.operations {
             match operation {
                 Operation::Settle { settle: Settle::Unseen, .. } => self.need(level::UNSEEN, format::UNSEEN),
@@ -175,7 +179,8 @@ impl<P: Platform> Inner<P> {
                 traffic.count(state.number_last() - before, &effects);
                 if let Some(pages) = self.pages.get() {
                     let early = self.platform.chance(Chaos::PagedOneByOne);
-                    let (most, page) = if early { (0, 1) } else { (READY_BYTES_MAX, PAGE_BYTES as u64) };
+                    let most = if state.ready_bytes() < BACKLOG_BYTES { READY_BYTES_MAX } else { 0 };
+                    let (most, page) = if early { (0, 1) } else { (most, PAGE_BYTES as u64) };
                     state.page_out_last(most, page, &mut |contents, index| pages.put(contents, index));
                 }
                 if self.room.change(bytes, state.bytes_in_memory()) {
@@ -217,7 +222,7 @@ impl<P: Platform> Inner<P> {
             let before = queue.state.applied(self.session).unwrap_or(0);
             let applied = state.applied(self.session).unwrap_or(0);
             let missed: BTreeMap<u64, Operation> =
-                queue.pending.applied(applied, self.platform.now()).into_iter().collect();
+                queue.pending.take_applied(applied, self.platform.now()).into_iter().collect();
             let forgotten = BTreeMap::new();
             let stays = self.platform.sabotaged(Sabotage::ReturnedStaysKnown);
             let known = known(self.session, &queue.state, if stays { &forgotten } else { &missed });

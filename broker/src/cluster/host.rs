@@ -10,6 +10,7 @@ use crate::{
     queue::{Command, QueueState},
     replication::Host,
     routing::{MetaCommand, MetaState},
+    session::Session,
     storage::PagePlace,
 };
 
@@ -64,7 +65,7 @@ impl<P: Platform> Host for ClusterHost<P> {
             let own = self.inner.platform.sabotaged(Sabotage::OwnClock);
             let now = if own { Some(self.inner.wall_millis()) } else { now };
             tamper::applied(&self.inner.platform, &mut command.operations);
-            self.inner.apply_queue(group, now, &command);
+            self.inner.apply_queue(group, now, command);
         }
         Ok(())
     }
@@ -163,8 +164,8 @@ impl<P: Platform> Host for ClusterHost<P> {
         let leaders = inner.leaders.borrow();
         let mut commands = Vec::new();
         if leaders.contains_key(&GroupId::META) {
-            for Gathered { first, operations } in inner.meta.borrow_mut().pending.gather(now) {
-                commands.push((GroupId::META, encode(&MetaCommand { session, first, operations })));
+            for gathered in inner.meta.borrow_mut().pending.gather(now) {
+                commands.push((GroupId::META, encode(session, &gathered)));
             }
         }
         for (&group, queue) in inner.queues.borrow_mut().iter_mut() {
@@ -177,9 +178,9 @@ impl<P: Platform> Host for ClusterHost<P> {
                 true => queue.pending.gather_by(1 + (inner.platform.random() % SHORT_COMMAND_MAX) as usize, now),
                 false => queue.pending.gather(now),
             };
-            for Gathered { first, mut operations } in gathered {
-                tamper::gathered(&inner.platform, &mut operations);
-                commands.push((group, encode(&Command { session, first, operations })));
+            for mut gathered in gathered {
+                tamper::gathered(&inner.platform, &mut gathered.operations);
+                commands.push((group, encode(session, &gathered)));
             }
         }
         commands
@@ -226,6 +227,29 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 }
 
-fn encode(command: &impl serde::Serialize) -> Bytes {
-    postcard::to_stdvec(command).expect("plain structs in memory always encode").into()
+/// A [`Command`] or a [`MetaCommand`], without a copy of its operations: they stay pending.
+fn encode(session: Session, gathered: &Gathered<'_, impl serde::Serialize>) -> Bytes {
+    let command = (session, gathered.first, &gathered.operations);
+    postcard::to_io(&command, Vec::with_capacity(gathered.bytes)).expect("plain structs in memory always encode").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{queue::Operation, routing::MetaOperation};
+
+    const SESSION: Session = Session { node: NodeId(2), incarnation: 300 };
+
+    fn decoded<T: serde::Serialize, C: serde::de::DeserializeOwned>(operations: &[T]) -> C {
+        let gathered = Gathered { first: 7, operations: operations.iter().collect(), bytes: 0 };
+        postcard::from_bytes(&encode(SESSION, &gathered)).expect("it is a command")
+    }
+
+    #[test]
+    fn what_is_gathered_reads_as_a_command_of_either_kind() {
+        let operations = vec![Operation::Begin, Operation::Purge { channel: 9 }];
+        assert_eq!(decoded::<_, Command>(&operations), Command { session: SESSION, first: 7, operations });
+        let operations = vec![MetaOperation::Start];
+        assert_eq!(decoded::<_, MetaCommand>(&operations), MetaCommand { session: SESSION, first: 7, operations });
+    }
 }

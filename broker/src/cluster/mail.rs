@@ -81,7 +81,8 @@ impl<P: Platform> Inner<P> {
         let now = self.platform.now();
         let mut mail = self.mail.borrow_mut();
         for (&to, outgoing) in &mut mail.outgoing {
-            for Gathered { first, operations: letters } in outgoing.gather(now) {
+            for Gathered { first, operations, .. } in outgoing.gather(now) {
+                let letters = operations.into_iter().cloned().collect();
                 self.post(to.node, &Parcel::Letters { from: self.session, to, first, letters });
             }
         }

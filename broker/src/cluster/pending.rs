@@ -40,9 +40,11 @@ struct Resend {
 }
 
 /// Consecutive operations, to be one command.
-pub(super) struct Gathered<T> {
+pub(super) struct Gathered<'a, T> {
     pub(super) first: u64,
-    pub(super) operations: Vec<T>,
+    pub(super) operations: Vec<&'a T>,
+    /// About what they take together.
+    pub(super) bytes: usize,
 }
 
 impl<T: Clone> Pending<T> {
@@ -73,33 +75,39 @@ impl<T: Clone> Pending<T> {
         self.operations.iter().any(|(operation, _)| found(operation))
     }
 
-    /// All operations up to `sequence` are applied: returns those that were pending, with their sequences.
-    pub(super) fn applied(&mut self, sequence: u64, now: Duration) -> Vec<(u64, T)> {
-        let mut done = Vec::new();
-        while self.first <= sequence {
-            let Some((operation, bytes)) = self.operations.pop_front() else { break };
-            self.bytes -= bytes;
-            if self.proposed > 0 {
-                self.proposed -= 1;
-                self.proposed_bytes -= bytes;
-            }
-            done.push((self.first, operation));
-            self.first += 1;
+    /// All operations up to `sequence` are applied.
+    pub(super) fn applied(&mut self, sequence: u64, now: Duration) {
+        while self.pop_applied(sequence, now).is_some() {}
+    }
+
+    /// The same; returns those that were pending, with their sequences.
+    pub(super) fn take_applied(&mut self, sequence: u64, now: Duration) -> Vec<(u64, T)> {
+        std::iter::from_fn(|| self.pop_applied(sequence, now)).collect()
+    }
+
+    fn pop_applied(&mut self, sequence: u64, now: Duration) -> Option<(u64, T)> {
+        if self.first > sequence {
+            return None;
         }
-        if !done.is_empty() {
-            self.resend.moved = now;
-            self.resend.wait = self.resend.after;
+        let (operation, bytes) = self.operations.pop_front()?;
+        self.bytes -= bytes;
+        if self.proposed > 0 {
+            self.proposed -= 1;
+            self.proposed_bytes -= bytes;
         }
-        done
+        self.resend.moved = now;
+        self.resend.wait = self.resend.after;
+        self.first += 1;
+        Some((self.first - 1, operation))
     }
 
     /// What is to be proposed now, as far as the window allows.
-    pub(super) fn gather(&mut self, now: Duration) -> Vec<Gathered<T>> {
+    pub(super) fn gather(&mut self, now: Duration) -> Vec<Gathered<'_, T>> {
         self.gather_by(COMMAND_OPERATIONS_MAX, now)
     }
 
     /// The same, in commands of no more than `operations_max` operations.
-    pub(super) fn gather_by(&mut self, operations_max: usize, now: Duration) -> Vec<Gathered<T>> {
+    pub(super) fn gather_by(&mut self, operations_max: usize, now: Duration) -> Vec<Gathered<'_, T>> {
         let mut gathered = Vec::new();
         while self.may_propose() {
             let first = self.first + self.proposed as u64;
@@ -109,7 +117,7 @@ impl<T: Clone> Pending<T> {
                 if full && !operations.is_empty() {
                     break;
                 }
-                operations.push(operation.clone());
+                operations.push(operation);
                 bytes += size;
             }
             // What follows says nothing of what went before: that may be lost.
@@ -118,7 +126,7 @@ impl<T: Clone> Pending<T> {
             }
             self.proposed += operations.len();
             self.proposed_bytes += bytes;
-            gathered.push(Gathered { first, operations });
+            gathered.push(Gathered { first, operations, bytes });
         }
         gathered
     }
@@ -171,8 +179,9 @@ mod tests {
 
     const RESEND: Duration = Duration::from_millis(500);
 
-    fn sequences(gathered: Vec<Gathered<u32>>) -> Vec<(u64, Vec<u32>)> {
-        gathered.into_iter().map(|gathered| (gathered.first, gathered.operations)).collect()
+    fn sequences(gathered: Vec<Gathered<'_, u32>>) -> Vec<(u64, Vec<u32>)> {
+        let copied = |operations: Vec<&u32>| operations.into_iter().copied().collect();
+        gathered.into_iter().map(|gathered| (gathered.first, copied(gathered.operations))).collect()
     }
 
     #[test]
@@ -181,7 +190,7 @@ mod tests {
         assert_eq!([pending.push(7, 10), pending.push(8, 10)], [1, 2]);
         assert_eq!(sequences(pending.gather(Duration::ZERO)), [(1, vec![7, 8])]);
         assert_eq!(sequences(pending.gather(Duration::ZERO)), []);
-        assert_eq!(pending.applied(1, Duration::ZERO), [(1, 7)]);
+        assert_eq!(pending.take_applied(1, Duration::ZERO), [(1, 7)]);
         pending.rewind();
         assert_eq!(sequences(pending.gather(Duration::ZERO)), [(2, vec![8])]);
         assert_eq!(pending.bytes(), 10);

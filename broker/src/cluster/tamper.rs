@@ -22,8 +22,8 @@ pub(super) fn applied<P: Platform>(platform: &P, operations: &mut [Operation]) {
 }
 
 /// Spoils the order in which they are proposed.
-pub(super) fn gathered<P: Platform>(platform: &P, operations: &mut [Operation]) {
-    if platform.sabotaged(Sabotage::ReorderBatch) && operations.iter().all(publishes) {
+pub(super) fn gathered<P: Platform>(platform: &P, operations: &mut [&Operation]) {
+    if platform.sabotaged(Sabotage::ReorderBatch) && operations.iter().copied().all(publishes) {
         operations.reverse();
     }
 }

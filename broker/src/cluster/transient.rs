@@ -201,7 +201,7 @@ impl<P: Platform> Inner<P> {
             let first = state.applied(session).unwrap_or(0) + 1;
             let now = Some(self.wall_millis());
             let planted = Sabotage::in_queues(&self.platform);
-            let effects = state.apply_at(now, planted, &Command { session, first, operations: vec![operation] });
+            let effects = state.apply_at(now, planted, Command { session, first, operations: vec![operation] });
             traffic.count(state.number_last() - before, &effects);
             if self.room.change(bytes, state.bytes_in_memory()) {
                 self.applied.notify_waiters();
@@ -321,7 +321,7 @@ impl<P: Platform> Inner<P> {
         let (session, before) = (self.session, queue.state.bytes_in_memory());
         let first = queue.state.applied(session).unwrap_or(0) + 1;
         let planted = Sabotage::in_queues(&self.platform);
-        queue.state.apply_at(None, planted, &Command { session, first, operations: vec![operation] });
+        queue.state.apply_at(None, planted, Command { session, first, operations: vec![operation] });
         let kept = Some(queue).filter(|queue| queue.state.has_dead_letters());
         self.room.change(before, kept.as_ref().map_or(0, |queue| queue.state.bytes_in_memory()));
         self.transient.borrow_mut().departed.extend(kept.map(|queue| (group, queue)));

@@ -104,6 +104,11 @@ pub trait Platform: Clone + 'static {
     /// Tells whoever watches a fact about this node. Must be cheap, and must not change behaviour.
     fn observe(&self, observation: Observation);
 
+    /// Whether somebody looks at what is observed of each log entry: its hashes cost as much as its checksum.
+    fn observes_entries(&self) -> bool {
+        true
+    }
+
     /// Whether a rare but legal turn is taken here. The real platform answers `false` as a constant.
     fn chance(&self, point: Chaos) -> bool;
 

@@ -182,6 +182,10 @@ impl Platform for RealPlatform {
         self.journal.tell(&observation);
     }
 
+    fn observes_entries(&self) -> bool {
+        Journal::lists_entries()
+    }
+
     #[inline(always)]
     fn chance(&self, _point: Chaos) -> bool {
         false

@@ -4,7 +4,7 @@
 //! equal hashes however they were reached (also through a snapshot), and a replica that differs in any one thing shows
 //! it. It guards against bugs, not against someone who constructs collisions.
 
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::{ChannelKey, Message, Terms};
 use crate::routing::Arguments;
@@ -57,7 +57,7 @@ pub(super) fn channel(key: ChannelKey) -> [u64; 3] {
 
 /// Everything that a client published, lengths included, so that no byte can move between fields unnoticed.
 pub(super) fn message(message: &Message) -> u64 {
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     for part in [message.exchange.as_bytes(), message.routing_key.as_bytes(), &message.properties, &message.body] {
         hasher.update(&(part.len() as u64).to_le_bytes());
         hasher.update(part);

@@ -192,7 +192,10 @@ impl Messages {
     /// The ready message that is next in line.
     pub(super) fn first(&self) -> Option<(MessageNumber, Terms)> {
         let (place, paged) = self.next()?;
-        let terms = if paged { self.runs[&place].first()?.1.terms } else { self.ready[&place].terms };
+        let terms = match paged {
+            true => self.runs.first_key_value()?.1.first_terms()?,
+            false => self.ready.first_key_value()?.1.terms,
+        };
         Some((place.2, terms))
     }
 
@@ -286,19 +289,19 @@ impl Messages {
     pub(super) fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
         let page = page * self.page_factor() as u64;
         while self.ready_here > most + page && !self.by_time {
-            let (mut last, mut bytes) = (BTreeMap::new(), 0);
+            let (mut last, mut bytes) = (Vec::new(), 0);
             while bytes < page
                 && let Some(entry) = self.ready.last_entry().filter(|entry| entry.get().is_fresh())
             {
                 let (place, item) = entry.remove_entry();
                 bytes += item.bytes();
-                last.insert(place, item);
+                last.push((place, item));
             }
             if last.is_empty() {
                 // What was put back stands behind them: it waits for the next snapshot.
                 return;
             }
-            self.write_runs(last, write);
+            self.write_runs(last.into_iter().rev(), write);
         }
     }
 
@@ -306,8 +309,8 @@ impl Messages {
         if self.runs.len() < PAGES_OF_A_LONG_QUEUE { 1 } else { LONG_QUEUE_FACTOR }
     }
 
-    /// Puts ready messages into pages that were in memory.
-    fn write_runs(&mut self, fresh: BTreeMap<Place, Item>, write: Write<'_>) {
+    /// Puts ready messages into pages that were in memory. They come in the order of their places.
+    fn write_runs(&mut self, fresh: impl IntoIterator<Item = (Place, Item)>, write: Write<'_>) {
         let (mut draft, bytes_max) = (Draft::default(), PAGE_BYTES * self.page_factor());
         for (place, item) in fresh {
             if !draft.add(place.2, &item, bytes_max) {

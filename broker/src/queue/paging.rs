@@ -120,10 +120,18 @@ impl Run {
         let slot = Slot::read(self.page.index(), position)?;
         let start = position.checked_sub(1).and_then(|before| Slot::read(self.page.index(), before));
         let spot = Spot { page: self.page.clone(), start: start.map_or(0, |before| before.end), end: slot.end };
-        let expires_at = slot.expires.checked_sub(1).map(|after| self.base.expires_at + u64::from(after));
-        let terms = Terms { expires_at, priority: self.base.priority };
         let number = MessageNumber(self.base.number + u64::from(slot.number));
-        Some((number, Item::paged(spot, slot.hash, terms, slot.body.into(), slot.properties)))
+        Some((number, Item::paged(spot, slot.hash, self.terms(slot), slot.body.into(), slot.properties)))
+    }
+
+    fn terms(&self, slot: Slot) -> Terms {
+        let expires_at = slot.expires.checked_sub(1).map(|after| self.base.expires_at + u64::from(after));
+        Terms { expires_at, priority: self.base.priority }
+    }
+
+    /// Those of the message that is next in line.
+    pub(super) fn first_terms(&self) -> Option<Terms> {
+        Slot::read(self.page.index(), self.next).map(|slot| self.terms(slot))
     }
 
     /// The message that is next in line.

@@ -21,6 +21,9 @@ use crate::{
 /// A purge tells of so many messages in a row one by one, at most.
 const SETTLED_ONE_BY_ONE: u64 = 64;
 
+/// What a publish that is served at once comes to, and an ack that lets the next message go.
+const EFFECTS_OF_AN_OPERATION: usize = 4;
+
 /// A queue: its messages, its consumers, and how far it has got with each session.
 #[derive(Clone, Debug, Default)]
 pub struct QueueState {
@@ -73,7 +76,14 @@ impl QueueState {
     /// Applies one log entry: those of its operations that are next in its session, each followed by whatever can be
     /// dispatched after it. Effects are in the order in which they happened.
     pub fn apply(&mut self, command: &Command) -> Vec<Effect> {
-        let mut effects = Vec::with_capacity(2 * command.operations.len());
+        self.apply_at(None, self.planted, command.clone())
+    }
+
+    /// The same at `now`, in milliseconds, if that is known; with a bug planted.
+    pub(crate) fn apply_at(&mut self, now: Option<u64>, planted: Option<Sabotage>, command: Command) -> Vec<Effect> {
+        self.planted = planted;
+        self.now = now.unwrap_or(self.now);
+        let mut effects = Vec::with_capacity(EFFECTS_OF_AN_OPERATION * command.operations.len());
         let lacks_one = |applied: u64| applied + 2 == command.first;
         let gap = usize::from(self.has(Sabotage::GapOfOne) && self.applied(command.session).is_some_and(lacks_one));
         let admission =
@@ -95,7 +105,7 @@ impl QueueState {
             self.end_if_unused(consumed, &mut effects);
             self.dispatch(None, &mut effects);
         }
-        for (sequence, operation) in (command.first..).zip(&command.operations).skip(skip) {
+        for (sequence, operation) in (command.first..).zip(command.operations).skip(skip) {
             self.drop_expired(None, &mut effects);
             let consumed = self.consumer_count() > 0;
             let number_before = self.number_last;
@@ -109,13 +119,6 @@ impl QueueState {
             self.drop_surplus(&mut effects);
         }
         effects
-    }
-
-    /// The same at `now`, in milliseconds, if that is known; with a bug planted.
-    pub(crate) fn apply_at(&mut self, now: Option<u64>, planted: Option<Sabotage>, command: &Command) -> Vec<Effect> {
-        self.planted = planted;
-        self.now = now.unwrap_or(self.now);
-        self.apply(command)
     }
 
     fn has(&self, planted: Sabotage) -> bool {
@@ -279,14 +282,14 @@ impl QueueState {
         &mut self,
         session: Session,
         sequence: u64,
-        operation: &Operation,
+        operation: Operation,
         effects: &mut Vec<Effect>,
     ) -> (u64, Outcome) {
         let key = |channel| ChannelKey { session, channel };
         let publishes = matches!(operation, Operation::Publish { .. } | Operation::PublishOn { .. });
         let slips_in = publishes && self.has(Sabotage::EndedTakesMore);
         match operation {
-            &(Operation::Publish { channel, .. }
+            Operation::Publish { channel, .. }
             | Operation::PublishOn { channel, .. }
             | Operation::AttachAlone { channel, .. }
             | Operation::Attach { channel, .. }
@@ -294,7 +297,7 @@ impl QueueState {
             | Operation::Get { channel, .. }
             | Operation::Purge { channel }
             | Operation::Count { channel }
-            | Operation::Delete { channel, .. })
+            | Operation::Delete { channel, .. }
                 if self.ended && !slips_in =>
             {
                 (channel, Outcome::Ended)
@@ -304,30 +307,30 @@ impl QueueState {
                 self.used();
                 (0, Outcome::Done)
             }
-            Operation::Publish { channel, message } => (*channel, self.publish(message, None, 0, effects)),
+            Operation::Publish { channel, message } => (channel, self.publish(message, None, 0, effects)),
             Operation::PublishOn { channel, message, ttl, priority } => {
-                (*channel, self.publish(message, *ttl, *priority, effects))
+                (channel, self.publish(message, ttl, priority, effects))
             }
-            &Operation::Attach { channel, consumer, prefetch, acks } => {
+            Operation::Attach { channel, consumer, prefetch, acks } => {
                 let wishes = Wishes { prefetch, acks, priority: 0, exclusive: false };
                 (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, wishes, effects))
             }
-            &Operation::AttachFirst { channel, consumer, prefetch, acks, priority } => {
+            Operation::AttachFirst { channel, consumer, prefetch, acks, priority } => {
                 let wishes = Wishes { prefetch, acks, priority, exclusive: false };
                 (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, wishes, effects))
             }
-            &Operation::AttachAlone { channel, consumer, prefetch, acks, priority } => {
+            Operation::AttachAlone { channel, consumer, prefetch, acks, priority } => {
                 let wishes = Wishes { prefetch, acks, priority, exclusive: true };
                 (channel, self.attach(ConsumerKey { channel: key(channel), consumer }, wishes, effects))
             }
-            &Operation::Limit { channel, consumer, prefetch } => {
+            Operation::Limit { channel, consumer, prefetch } => {
                 let consumer = ConsumerKey { channel: key(channel), consumer };
                 if let Some(prefetch) = self.consumers.limit(consumer, prefetch) {
                     effects.push(Effect::Limited { consumer, prefetch });
                 }
                 (channel, Outcome::Done)
             }
-            &Operation::Hold { channel, consumer } => {
+            Operation::Hold { channel, consumer } => {
                 let consumer = ConsumerKey { channel: key(channel), consumer };
                 if let Some(prefetch) = self.consumers.hold(consumer) {
                     effects.push(Effect::Limited { consumer, prefetch });
@@ -344,7 +347,7 @@ impl QueueState {
             }
             Operation::Bury { messages } => {
                 let all: Option<Vec<_>> = self.has(Sabotage::BuriesAll).then(|| self.dead_numbers().collect());
-                for &message in all.as_ref().unwrap_or(messages) {
+                for message in all.unwrap_or(messages) {
                     if self.messages.bury(message) {
                         effects.push(Effect::Settled { message });
                     }
@@ -352,10 +355,10 @@ impl QueueState {
                 (0, Outcome::Done)
             }
             Operation::Rule { arguments } => {
-                self.rule(arguments, effects);
+                self.rule(&arguments, effects);
                 (0, Outcome::Done)
             }
-            &Operation::Cancel { channel, consumer } => {
+            Operation::Cancel { channel, consumer } => {
                 let consumer = ConsumerKey { channel: key(channel), consumer };
                 self.used();
                 if self.consumers.remove(consumer) {
@@ -366,23 +369,23 @@ impl QueueState {
                 }
                 (channel, Outcome::Done)
             }
-            &Operation::Get { channel, acks } => (channel, self.get(key(channel), sequence, acks, effects)),
+            Operation::Get { channel, acks } => (channel, self.get(key(channel), sequence, acks, effects)),
             Operation::Settle { channel, messages, settle } => {
-                for &message in messages {
-                    self.settle(key(*channel), message, *settle, effects);
+                for message in messages {
+                    self.settle(key(channel), message, settle, effects);
                 }
-                (*channel, Outcome::Done)
+                (channel, Outcome::Done)
             }
-            &Operation::CloseChannel { channel } => {
+            Operation::CloseChannel { channel } => {
                 self.close(key(channel), true, effects);
                 (channel, Outcome::Done)
             }
-            &Operation::Purge { channel } => (channel, self.purge(effects)),
-            &Operation::Count { channel } => {
+            Operation::Purge { channel } => (channel, self.purge(effects)),
+            Operation::Count { channel } => {
                 self.used();
                 (channel, Outcome::Counted { ready: self.ready_count(), consumers: self.consumer_count() })
             }
-            &(Operation::NodeLost { lost } | Operation::GiveUp { lost }) => {
+            Operation::NodeLost { lost } | Operation::GiveUp { lost } => {
                 let failed = matches!(operation, Operation::NodeLost { .. });
                 for channel in self.channels_of(lost) {
                     self.close(channel, failed, effects);
@@ -390,11 +393,11 @@ impl QueueState {
                 }
                 (0, Outcome::Done)
             }
-            &Operation::Delete { channel, if_empty, if_unused } => (channel, self.delete(if_empty, if_unused, effects)),
+            Operation::Delete { channel, if_empty, if_unused } => (channel, self.delete(if_empty, if_unused, effects)),
         }
     }
 
-    fn publish(&mut self, message: &Message, ttl: Option<u64>, priority: u8, effects: &mut Vec<Effect>) -> Outcome {
+    fn publish(&mut self, message: Message, ttl: Option<u64>, priority: u8, effects: &mut Vec<Effect>) -> Outcome {
         let ttl = match self.rules.waits() {
             true => Some(ttl.unwrap_or(0)),
             false => ttl.into_iter().chain(self.rules.ttl).min(),
@@ -406,7 +409,7 @@ impl QueueState {
             return Outcome::Full;
         }
         self.number_last += 1;
-        let (number, item) = (MessageNumber(self.number_last), Item::new(message.clone(), terms, 0, 0));
+        let (number, item) = (MessageNumber(self.number_last), Item::new(message, terms, 0, 0));
         if priority > 0 {
             effects.push(Effect::Ranked { message: number, priority });
         }

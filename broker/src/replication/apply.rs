@@ -59,6 +59,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
             if id == GroupId::META {
                 self.pass_fence(entry.index);
             }
+            if !self.platform.observes_entries() {
+                continue;
+            }
             // A queue that was deleted a moment ago has no state that could be told.
             let Some(state) = self.host.state_hash(id) else { continue };
             let state_hash = replica_hash(state, self.groups[&id].members());

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use raft::{ProgressState, RawNode, StateRole, eraftpb::Entry};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, RecoveredState, Term},
@@ -239,7 +239,7 @@ pub(crate) fn recover<P: Platform>(platform: &P, group: GroupId, recovered: &mut
 
 /// The hash by which observers tell entries apart: of term, kind and data.
 pub(crate) fn entry_hash(entry: &LogEntry) -> u64 {
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     hasher.update(&entry.term.0.to_le_bytes());
     hasher.update(&[match entry.kind {
         EntryKind::Command => 0,
@@ -256,7 +256,9 @@ pub(crate) fn appended<P: Platform>(platform: &P, group: GroupId, entries: &[Ent
         .map(|entry| {
             let entry = entry_from_raft(entry);
             let (index, term) = (entry.index, entry.term);
-            platform.observe(Observation::Appended { group, index, term, hash: entry_hash(&entry) });
+            if platform.observes_entries() {
+                platform.observe(Observation::Appended { group, index, term, hash: entry_hash(&entry) });
+            }
             entry
         })
         .collect()

@@ -18,7 +18,7 @@ use std::{
 use protobuf::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
 use serde::{Deserialize, Serialize};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::{platform::NodeId, storage::Members};
 
@@ -159,7 +159,7 @@ impl MemberChange {
 
 /// A hash of what a replica is at one point of its log: of the state machine, and of the members that count.
 pub(crate) fn replica_hash(state: u64, members: &Members) -> u64 {
-    let mut hasher = Xxh3::new();
+    let mut hasher = Xxh3Default::new();
     (state, &members.voters, &members.learners).hash(&mut hasher);
     hasher.finish()
 }

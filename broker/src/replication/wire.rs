@@ -52,8 +52,8 @@ const READ_CHUNK_BYTES: usize = 128 << 10;
 
 const HEADER_BYTES: usize = 8;
 
-/// What heartbeats, answers and single short messages fit in.
-const SMALL_FRAME_BYTES: usize = 256;
+/// What a frame usually takes at most beside its bulk.
+const OVERHEAD_BYTES: usize = 64;
 
 /// One unit on a stream between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -380,8 +380,8 @@ impl Frame {
 
     /// The frame as it goes on the stream.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        // Most frames are small, and are written without asking for memory again and again.
-        let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
+        // Without asking for memory again and again.
+        let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + self.bulk_bytes());
         bytes.resize(HEADER_BYTES, 0);
         let mut bytes = postcard::to_io(self, bytes).expect("plain structs in memory always encode");
         match self {

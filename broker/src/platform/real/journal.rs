@@ -90,6 +90,10 @@ impl Journal {
         }
     }
 
+    pub(super) fn lists_entries() -> bool {
+        tracing::enabled!(tracing::Level::TRACE)
+    }
+
     fn of(&self, group: GroupId, tell: impl FnOnce(&mut Known)) {
         if let Some(known) = self.groups.borrow_mut().get_mut(&group) {
             tell(known);
