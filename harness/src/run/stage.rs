@@ -3,7 +3,6 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
-    hash::{Hash, Hasher},
     rc::Rc,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -11,7 +10,6 @@ use std::{
 
 use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult};
 use warren::platform::{Chaos, GroupId, LogIndex, NodeId, Observation};
-use xxhash_rust::xxh3::Xxh3;
 
 use super::{RunOptions, cast, clerk::Handover, nodes, samples::Sampler, timeline::ClientRole};
 use crate::{
@@ -20,7 +18,10 @@ use crate::{
     history::{Event, EventKind, History, Nanos, nanos, recorder::Recorder},
     progress::{self, Progress},
     scenario::Scenario,
-    sim::{ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig},
+    sim::{
+        ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig,
+        stable_hash,
+    },
     workload::{Floor, Phase, drain},
 };
 
@@ -134,7 +135,7 @@ impl Stage {
         };
         let trace = {
             let world = world.clone();
-            move |event: &Event| world.trace(None, event.at.0, hash_of(&event.kind))
+            move |event: &Event| world.trace(None, event.at.0, stable_hash(&event.kind))
         };
         let recorder = Rc::new(Recorder::new(history, clock, trace));
         *recorder_cell.borrow_mut() = Some(recorder.clone());
@@ -257,8 +258,10 @@ impl Stage {
         self.recorder.end_tick();
         self.sampler.look(&self.world, self.world.now());
         for (node, machine) in &self.nodes {
-            let start = self.world.machine_counters(*machine).starts;
-            if self.world.has_exited(*machine) && self.exited.insert(*node, start) != Some(start) {
+            if self.world.has_exited(*machine)
+                && let start = self.world.machine_counters(*machine).starts
+                && self.exited.insert(*node, start) != Some(start)
+            {
                 self.nemesis.node_exited(*node);
             }
         }
@@ -279,6 +282,9 @@ impl Stage {
 
     fn note_slowed(&mut self) {
         let slowed = self.nemesis.slowed();
+        if slowed.is_empty() && self.slowed.is_empty() {
+            return;
+        }
         for &node in slowed.difference(&self.slowed) {
             self.recorder.record(EventKind::Slowed { node });
         }
@@ -384,13 +390,6 @@ fn world_config(scenario: &Scenario, seed: u64, options: &RunOptions) -> WorldCo
         trace: if options.record_trace { TraceMode::Record } else { TraceMode::HashOnly },
         capture: options.packets,
     }
-}
-
-/// A hash that is the same in every process.
-fn hash_of(kind: &EventKind) -> u64 {
-    let mut hasher = Xxh3::new();
-    kind.hash(&mut hasher);
-    hasher.finish()
 }
 
 fn track_applied(applied: &mut Applied, node: NodeId, observation: &Observation) {

@@ -26,6 +26,7 @@ pub mod net;
 mod platform;
 mod processor;
 mod shared_host;
+mod stable_hash;
 mod trace;
 mod watchdog;
 mod world;
@@ -45,7 +46,7 @@ pub use processor::ProcessorCounters;
 pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
 pub use watchdog::run_watched;
 pub use world::{ObservationSink, World, WorldConfig};
-pub(crate) use {isolate::no_thread, watchdog::waiting};
+pub(crate) use {isolate::no_thread, stable_hash::stable_hash, watchdog::waiting};
 
 /// A future of a process.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;

@@ -16,7 +16,7 @@ use super::{
     MachineId, SimDisk, SimListener, SimStream, TraceKind,
     machine::Process,
     net::{connect, listen},
-    world::hash_observation,
+    stable_hash,
 };
 use crate::history::Nanos;
 
@@ -128,7 +128,7 @@ impl Platform for SimPlatform {
             return;
         }
         let machine = &self.process.machine;
-        machine.world.trace(Some(machine.id), TraceKind::Observation, hash_observation(&observation), 0);
+        machine.world.trace(Some(machine.id), TraceKind::Observation, stable_hash(&observation), 0);
         machine.world.observe(machine.node, observation);
     }
 

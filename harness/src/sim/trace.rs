@@ -9,7 +9,7 @@ use std::{
     fmt::{self, Write},
 };
 
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use super::MachineId;
 use crate::history::Nanos;
@@ -234,7 +234,7 @@ pub fn first_difference(first: &[TraceEvent], second: &[TraceEvent]) -> Option<D
 
 /// The rolling record of one simulation.
 pub(super) struct Trace {
-    hash: RefCell<Xxh3>,
+    hash: RefCell<Xxh3Default>,
     events: Cell<u64>,
     recorded: RefCell<Option<Vec<TraceEvent>>>,
 }
@@ -242,7 +242,7 @@ pub(super) struct Trace {
 impl Trace {
     pub(super) fn new(mode: TraceMode) -> Self {
         Self {
-            hash: RefCell::new(Xxh3::new()),
+            hash: RefCell::new(Xxh3Default::new()),
             events: Cell::new(0),
             recorded: RefCell::new((mode == TraceMode::Record).then(Vec::new)),
         }

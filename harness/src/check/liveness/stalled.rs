@@ -36,6 +36,8 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
     let mut heard: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut slowed: BTreeSet<NodeId> = BTreeSet::new();
     let mut checked = 0;
+    // No entry has waited since before this time.
+    let mut oldest = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {
             EventKind::Observed { node, observation } => (*node, observation),
@@ -90,7 +92,7 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
             }
             _ => {}
         }
-        if slowed.contains(&node) {
+        if now.saturating_sub(oldest) <= bound || slowed.contains(&node) {
             continue;
         }
         for (&(of, group), leading) in led.range((node, GroupId(0))..=(node, GroupId(u64::MAX))) {
@@ -107,6 +109,8 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
                 return (checked, Some(Witness { sentence, events: vec![leading.since, appended, at] }));
             }
         }
+        let waiting = led.values().filter_map(|leading| leading.waiting);
+        oldest = waiting.map(|(_, appended)| ledger.time(appended).0).min().unwrap_or(now);
     }
     (checked, None)
 }

@@ -5,7 +5,7 @@ use std::{
     mem,
 };
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use tokio::io::ReadBuf;
 
 use super::{StreamConfig, segment::Segment};
@@ -97,13 +97,13 @@ impl Reassembly {
     }
 
     /// Takes what is new of a segment that begins at or before what comes next.
-    fn take_in_order(&mut self, sequence: u64, payload: Bytes, fin: bool) {
+    fn take_in_order(&mut self, sequence: u64, mut payload: Bytes, fin: bool) {
         let end = sequence + payload.len() as u64 + u64::from(fin);
         if end <= self.next {
             return;
         }
         let known = (self.next - sequence) as usize;
-        let payload = payload.slice(known.min(payload.len())..);
+        payload.advance(known.min(payload.len()));
         self.next = end;
         self.unread_bytes += payload.len();
         if !payload.is_empty() {
@@ -116,9 +116,10 @@ impl Reassembly {
     pub(super) fn read(&mut self, buffer: &mut ReadBuf<'_>, config: &StreamConfig) -> usize {
         let mut count = 0;
         while let Some(first) = self.unread.front_mut() {
-            let taken = first.split_to(first.len().min(buffer.remaining()));
-            buffer.put_slice(&taken);
-            count += taken.len();
+            let taken = first.len().min(buffer.remaining());
+            buffer.put_slice(&first[..taken]);
+            first.advance(taken);
+            count += taken;
             if !first.is_empty() {
                 break;
             }

@@ -42,11 +42,13 @@ impl Kernel {
     pub(in crate::sim) fn with<R>(&self, act: impl FnOnce(&mut Stack) -> R) -> R {
         let mut stack = self.0.borrow_mut();
         let result = act(&mut stack);
-        let wakes = mem::take(&mut stack.wakes);
-        drop(stack);
-        for waker in wakes {
-            waker.wake();
+        if stack.wakes.is_empty() {
+            return result;
         }
+        let mut wakes = mem::take(&mut stack.wakes);
+        drop(stack);
+        wakes.drain(..).for_each(Waker::wake);
+        self.0.borrow_mut().wakes = wakes;
         result
     }
 }

@@ -23,6 +23,9 @@ use super::{
 };
 use crate::workload::link::LinkEvent;
 
+/// The memory of a write is used again for a later one, up to this many bytes.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
 /// Bytes on their way to the socket.
 #[derive(Default)]
 pub(super) struct Wire {
@@ -109,8 +112,11 @@ async fn write<P: Platform>(
     (wire, channels): (Rc<Wire>, Channels),
     heartbeat: Duration,
 ) {
+    let mut bytes = Vec::new();
     loop {
-        let bytes = std::mem::take(&mut *wire.bytes.borrow_mut());
+        bytes.clear();
+        bytes.shrink_to(KEPT_BYTES_MAX);
+        std::mem::swap(&mut bytes, &mut *wire.bytes.borrow_mut());
         if bytes.is_empty() {
             tokio::select! {
                 biased;
