@@ -20,8 +20,8 @@ use crate::{
 /// Of what waits in a queue, so many bytes stay in memory: what is served next. The rest goes to disk as it comes.
 const READY_BYTES_MAX: u64 = 1 << 20;
 
-/// From so many bytes on, all that waits goes there. Its consumers read from disk anyway, and every snapshot would write
-/// again what stays in memory, while publishers wait.
+/// From so many bytes on, all that waits goes there. Its consumers read from disk anyway, and every snapshot would
+/// write again what stays in memory, while publishers wait.
 const BACKLOG_BYTES: u64 = 16 << 20;
 
 impl<P: Platform> Inner<P> {

@@ -207,7 +207,7 @@ pub(crate) struct Ledger<'h> {
     majority_lost: Option<BeyondRecovery>,
     /// The voters with which the metadata began.
     founders: Vec<NodeId>,
-    /// Each time that the last of them lost its disk while the others still lacked theirs. They may begin a new cluster.
+    /// Each time that one of them lost its disk while all others still lacked theirs. They may begin a new cluster.
     pub(crate) founders_lost: Vec<Position>,
     tape: OnceCell<Tape<'h>>,
     calm: OnceCell<Calm>,
