@@ -20,10 +20,6 @@ use crate::{
 /// Of what waits in a queue, so many bytes stay in memory: what is served next. The rest goes to disk as it comes.
 const READY_BYTES_MAX: u64 = 1 << 20;
 
-/// From so many bytes on, all that waits goes there. Its consumers read from disk anyway, and every snapshot would
-/// write again what stays in memory, while publishers wait.
-const BACKLOG_BYTES: u64 = 16 << 20;
-
 impl<P: Platform> Inner<P> {
     pub(super) fn apply_meta(&self, command: &MetaCommand) {
         let bugs = [Sabotage::UnbindsNeighbours, Sabotage::DeleteByName, Sabotage::BoundTwice];
@@ -179,8 +175,7 @@ impl<P: Platform> Inner<P> {
                 traffic.count(state.number_last() - before, &effects);
                 if let Some(pages) = self.pages.get() {
                     let early = self.platform.chance(Chaos::PagedOneByOne);
-                    let most = if state.ready_bytes() < BACKLOG_BYTES { READY_BYTES_MAX } else { 0 };
-                    let (most, page) = if early { (0, 1) } else { (most, PAGE_BYTES as u64) };
+                    let (most, page) = if early { (0, 1) } else { (READY_BYTES_MAX, PAGE_BYTES as u64) };
                     state.page_out_last(most, page, &mut |contents, index| pages.put(contents, index));
                 }
                 if self.room.change(bytes, state.bytes_in_memory()) {
