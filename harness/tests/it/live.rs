@@ -197,6 +197,21 @@ fn a_test_breaks_things_itself_and_asks_what_was_lost() {
     assert_eq!(running.wait().expect("it ends").code(), Some(100));
 }
 
+#[test]
+fn a_test_that_asks_for_a_verdict_hears_that_a_node_cannot_start() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut running =
+        live(folder.path(), SCENARIO, &["--serve"]).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
+    let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+    let ferret = lines.find_map(|line| line.strip_prefix("FERRET_URL=http://").map(str::to_owned));
+    destroy(&folder);
+    let data = folder.path().join("out/short/seed-1/nodes/n2");
+    fs::create_dir(&data).and_then(|()| fs::create_dir(data.join("lock"))).expect("its lock is no file");
+    let (status, why) = ask(&ferret.expect("it is printed"), "GET /verdict", "", "");
+    assert!(status == 500 && why.contains("n2 ended before it took clients"), "{status} {why}");
+    assert!(!running.wait().expect("it ends").success());
+}
+
 /// Sends a request, and gives the status and the body of its answer.
 fn ask(address: &str, request: &str, body: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).expect("it listens");

@@ -33,8 +33,11 @@ pub enum Wish {
 /// A reply, or why there is none: the asker's mistake.
 pub type Answer = Result<Value, String>;
 
+/// Takes the answer, or why the run cannot go on.
+type Asker = oneshot::Sender<Result<Answer, String>>;
+
 /// Wishes that wait, each with whom to answer.
-type Waiting = Rc<RefCell<Vec<(Wish, oneshot::Sender<Answer>)>>>;
+type Waiting = Rc<RefCell<Vec<(Wish, Asker)>>>;
 
 pub struct Control {
     /// `http://127.0.0.1:PORT`.
@@ -69,7 +72,7 @@ impl Control {
     }
 
     /// The oldest wish.
-    pub fn next(&self) -> Option<(Wish, oneshot::Sender<Answer>)> {
+    pub fn next(&self) -> Option<(Wish, Asker)> {
         let mut waiting = self.waiting.borrow_mut();
         (!waiting.is_empty()).then(|| waiting.remove(0))
     }
@@ -104,8 +107,9 @@ async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> R
     let (sender, answer) = oneshot::channel();
     waiting.borrow_mut().push((wish, sender));
     match answer.await {
-        Ok(Ok(answer)) => reply(StatusCode::OK, &answer),
-        Ok(Err(why)) => reply(StatusCode::UNPROCESSABLE_ENTITY, &json!({ "error": why })),
+        Ok(Ok(Ok(answer))) => reply(StatusCode::OK, &answer),
+        Ok(Ok(Err(why))) => reply(StatusCode::UNPROCESSABLE_ENTITY, &json!({ "error": why })),
+        Ok(Err(why)) => reply(StatusCode::INTERNAL_SERVER_ERROR, &json!({ "error": why })),
         Err(_) => reply(StatusCode::SERVICE_UNAVAILABLE, &json!({ "error": "the run is over" })),
     }
 }

@@ -44,7 +44,11 @@ use self::{
     session::Session,
     tls::Tls,
 };
-use super::{Broker, Live, LiveError, ground::Ground, real};
+use super::{
+    Broker, Live, LiveError,
+    ground::{Ground, STEP},
+    real,
+};
 use crate::{check::Invariant, history::History, scenario::Scenario};
 
 /// What a command may be asked to do, and what it is told.
@@ -110,8 +114,14 @@ pub async fn play(
         complete = session.ground.wait(stop, rest(), true, || running.is_over() || control.is_asked()).await?;
         let Some((wish, asker)) = control.next() else { break };
         let is_last = wish == Wish::End;
+        let answer = session.answer(wish).await;
         // Whoever has hung up needs no answer.
-        let _ = asker.send(session.answer(wish).await?);
+        let _ = asker.send(answer.as_ref().cloned().map_err(ToString::to_string));
+        if let Err(error) = answer {
+            // The answer is written by another task, which ends with this one.
+            real::sleep(STEP).await;
+            return Err(error);
+        }
         if is_last {
             break;
         }

@@ -94,10 +94,12 @@ impl Session<'_> {
     pub async fn heal(&mut self) -> Result<(), LiveError> {
         let (nodes, limit) = (self.ground.cluster.nodes(), self.scenario.run.liveness.max(RETURN_LIMIT));
         self.ground.heal()?;
-        match self.ground.cluster.ready(&nodes, limit).await {
-            // It was about to end when it was taken for one that runs.
-            Err(LiveError::Ended { .. }) => self.ground.heal()?,
-            other => return other,
+        // Each may have been about to end when it was taken for one that runs.
+        for _ in &nodes {
+            match self.ground.cluster.ready(&nodes, limit).await {
+                Err(LiveError::Ended { .. }) => self.ground.heal()?,
+                other => return other,
+            }
         }
         self.ground.cluster.ready(&nodes, limit).await
     }
