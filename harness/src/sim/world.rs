@@ -1,7 +1,7 @@
 //! The world as its orchestrator sees it: machines to add, time to let pass, things to break.
 
 use std::{
-    cell::{Cell, OnceCell, RefCell},
+    cell::{Cell, RefCell},
     ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     rc::Rc,
@@ -82,8 +82,6 @@ impl Default for WorldConfig {
 /// What the machines share.
 pub(super) struct Shared {
     clock: Cell<u64>,
-    /// Time zero on the clock of the host's runtime.
-    origin: OnceCell<tokio::time::Instant>,
     trace: Trace,
     pub(super) wire: RefCell<Wire>,
     pub(super) flight: RefCell<Flight>,
@@ -108,11 +106,9 @@ impl Shared {
     /// Takes over the time of the machine that is about to run. Time stands still during a poll, so once per poll is
     /// enough.
     pub(super) fn read_clock(&self) {
-        #[expect(clippy::disallowed_methods, reason = "the engine's clock, which all others are built on")]
-        let now = tokio::time::Instant::now();
-        // turmoil's answer is the same, and costs a hundredth of a run.
-        let origin = self.origin.get_or_init(|| now - turmoil::sim_elapsed().expect("this runs on turmoil's host"));
-        self.set_clock((now - *origin).as_nanos() as u64);
+        if let Some(elapsed) = turmoil::sim_elapsed() {
+            self.set_clock(elapsed.as_nanos() as u64);
+        }
     }
 
     pub(super) fn trace(&self, machine: Option<MachineId>, kind: TraceKind, a: u64, b: u64) {
@@ -187,7 +183,6 @@ impl World {
             .build();
         let shared = Rc::new(Shared {
             clock: Cell::new(0),
-            origin: OnceCell::new(),
             trace: Trace::new(config.trace),
             wire: RefCell::new(Wire::new(
                 Dice::new(config.seed, LOSSES),
