@@ -3,8 +3,39 @@
 use warren::platform::{GroupId, NodeId};
 
 use super::{BeyondRecovery, Ledger, Position};
+use crate::check::raft::amnesia::{self, Decided};
 
 impl Ledger<'_> {
+    /// From when on nothing can be asked of the cluster, if so, because a majority was lost.
+    pub(crate) fn majority_lost(&self) -> Option<&BeyondRecovery> {
+        self.majority_lost.as_ref()
+    }
+
+    /// From when on what breaks could not be kept, if so: a majority lost what it had promised to keep, or a node that
+    /// did decided who leads.
+    pub(crate) fn beyond_recovery(&self) -> Option<BeyondRecovery> {
+        if self.wiped.is_empty() {
+            return None;
+        }
+        let decided = amnesia::decided(self).map(|decided| {
+            let Decided { group, term, leader, forgetful, at } = decided;
+            let why = format!(
+                "{leader} was elected in term {} of {} at {} with the vote of {forgetful}, which had lost what it had \
+                 synced: nobody can make up for that",
+                term.0,
+                self.group(group),
+                self.clock(at),
+            );
+            BeyondRecovery { at, why }
+        });
+        decided.into_iter().chain(self.majority_lost.clone()).min_by_key(|beyond| beyond.at)
+    }
+
+    /// Whether an election was decided by a voter that had forgotten what it promised, and could not see that.
+    pub(crate) fn forgetful_election(&self) -> bool {
+        amnesia::decided(self).is_some()
+    }
+
     /// From here on, `node` has nothing of what it had synced.
     pub(super) fn loses(&mut self, node: NodeId, at: Position) {
         self.lacking.extend(self.members.keys().map(|group| (node, *group)));
