@@ -16,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -176,10 +177,14 @@ pub trait File: 'static {
     /// Makes everything written so far durable. After an error the contents of the unsynced range are unknown.
     async fn sync(&self) -> io::Result<()>;
 
-    /// Does as [`File::write_at`] and then [`File::sync`] do. A real disk is asked once, and not twice.
-    async fn write_and_sync(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.write_at(offset, bytes).await?;
-        self.sync().await
+    /// Does as [`File::write_at`] does with all `pieces` in a row and then, if `sync`, as [`File::sync`] does. A real
+    /// disk is asked once, and its thread needs no copy of them.
+    async fn write_pieces(&self, offset: u64, pieces: &[Bytes], sync: bool) -> io::Result<()> {
+        match pieces {
+            [only] => self.write_at(offset, only).await?,
+            pieces => self.write_at(offset, &pieces.concat()).await?,
+        }
+        if sync { self.sync().await } else { Ok(()) }
     }
 
     /// The length in bytes.

@@ -13,6 +13,7 @@
 //! been synced there before. So no two frames share a sector: each begins at a multiple of [`SECTOR_BYTES`], with zeros
 //! behind the one before. Frames of format 1 (`WRN1`) followed each other without a gap; they are read, never written.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{DiskId, HardState, Home, LogEntry, Record, Snapshot, StorageError};
@@ -117,9 +118,9 @@ impl FrameWriter {
         crc
     }
 
-    /// The finished frame, and the zeros behind it.
-    pub(super) fn bytes(&self) -> &[u8] {
-        &self.bytes
+    /// Takes the finished frame, and the zeros behind it.
+    pub(super) fn take(&mut self) -> Bytes {
+        std::mem::take(&mut self.bytes).into()
     }
 
     pub(super) fn len(&self) -> u64 {
@@ -131,10 +132,13 @@ impl FrameWriter {
         self.bytes.resize(self.bytes.len() + zeros as usize, 0);
     }
 
-    /// Gives back memory that one unusually large batch (a snapshot) took.
-    pub(super) fn trim(&mut self, capacity_max: usize) {
-        if self.bytes.capacity() > capacity_max {
-            self.bytes = Vec::new();
+    /// Keeps the memory of a frame that was written for the next one, unless the batch was unusually large.
+    pub(super) fn reuse(&mut self, written: Bytes, capacity_max: usize) {
+        if let Ok(mut memory) = written.try_into_mut()
+            && memory.capacity() <= capacity_max
+        {
+            memory.clear();
+            self.bytes = memory.into();
         }
     }
 }

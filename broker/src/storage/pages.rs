@@ -37,6 +37,8 @@ const SPARE_MAX: usize = 4;
 /// So many indexes are read one after the other at a start.
 const READ_IN_A_ROW: usize = 64;
 
+static ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
+
 /// Where a page is on disk, and what it must hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PagePlace {
@@ -322,10 +324,11 @@ impl<D: Disk> Pages<D> {
             for page in of_file {
                 let contents = page.0.unwritten.borrow().clone();
                 let contents = contents.expect("only this clears it, and it runs once at a time");
-                let mut bytes = [&contents[..], &page.0.index[..]].concat();
+                let place = page.place();
                 // The file would end within a sector otherwise, which the next write would change.
-                bytes.resize(bytes.len().next_multiple_of(SECTOR_BYTES), 0);
-                file.write_at(page.place().offset, &bytes).await.map_err(StorageError::io("write", &name))?;
+                let zeros = Bytes::from_static(&ZEROS[..(place.padded() - place.total()) as usize]);
+                let pieces = [contents, page.0.index.clone(), zeros];
+                file.write_pieces(place.offset, &pieces, false).await.map_err(StorageError::io("write", &name))?;
             }
             if !unsynced {
                 file.sync().await.map_err(StorageError::io("sync", &name))?;

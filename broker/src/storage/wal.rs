@@ -288,18 +288,15 @@ impl<D: Disk> Wal<D> {
             self.frame.pad(ahead);
             self.reach = end + ahead;
         }
-        let written = if sync {
-            self.file.write_and_sync(bytes, self.frame.bytes()).await
-        } else {
-            self.file.write_at(bytes, self.frame.bytes()).await
-        };
-        written.map_err(StorageError::io("write", &segment::name(number)))?;
+        let frame = self.frame.take();
+        let written = self.file.write_pieces(bytes, std::slice::from_ref(&frame), sync).await;
+        written.map_err(|error| StorageError::io("write", &segment::name(number))(error))?;
         if sync {
             self.state.synced.set(end);
         }
         self.previous = crc;
         self.segments.back_mut().expect("there is always a segment to write to").bytes = end;
-        self.frame.trim(FRAME_MEMORY_MAX);
+        self.frame.reuse(frame, FRAME_MEMORY_MAX);
         Ok(())
     }
 

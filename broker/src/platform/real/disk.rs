@@ -7,6 +7,7 @@ use std::{
     sync::Arc,
 };
 
+use bytes::Bytes;
 use tokio::task::JoinHandle;
 
 use crate::platform::{Disk, File, OpenMode};
@@ -15,7 +16,7 @@ use crate::platform::{Disk, File, OpenMode};
 const LOCK: &str = "lock";
 
 /// Bytes that are written at once.
-const PIECE_BYTES: usize = 4 << 20;
+const WRITE_BYTES_MAX: usize = 4 << 20;
 
 /// The folder.
 #[derive(Clone)]
@@ -157,11 +158,10 @@ impl File for RealFile {
     }
 
     async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        // In pieces: each is copied for the thread that writes it, and a snapshot may be as large as all that a queue
-        // holds.
-        for (number, piece) in bytes.chunks(PIECE_BYTES).enumerate() {
-            let (piece, offset) = (piece.to_vec(), offset + (number * PIECE_BYTES) as u64);
-            self.run(move |file| file.write_all_at(&piece, offset)).await?;
+        // Each part is copied for the thread that writes it.
+        for (number, part) in bytes.chunks(WRITE_BYTES_MAX).enumerate() {
+            let offset = offset + (number * WRITE_BYTES_MAX) as u64;
+            self.write_pieces(offset, &[Bytes::copy_from_slice(part)], false).await?;
         }
         Ok(())
     }
@@ -171,11 +171,16 @@ impl File for RealFile {
         self.run(fs::File::sync_data).await
     }
 
-    async fn write_and_sync(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let (first, last) = bytes.split_at(bytes.len().saturating_sub(PIECE_BYTES));
-        self.write_at(offset, first).await?;
-        let (last, offset) = (last.to_vec(), offset + first.len() as u64);
-        self.run(move |file| file.write_all_at(&last, offset).and_then(|()| file.sync_data())).await
+    async fn write_pieces(&self, mut offset: u64, pieces: &[Bytes], sync: bool) -> io::Result<()> {
+        let pieces = pieces.to_vec();
+        self.run(move |file| {
+            for part in pieces.iter().flat_map(|piece| piece.chunks(WRITE_BYTES_MAX)) {
+                file.write_all_at(part, offset)?;
+                offset += part.len() as u64;
+            }
+            if sync { file.sync_data() } else { Ok(()) }
+        })
+        .await
     }
 
     async fn size(&self) -> io::Result<u64> {
