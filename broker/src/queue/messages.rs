@@ -8,7 +8,10 @@ use std::{
 use super::{
     ChannelKey, Delivery, Message, MessageNumber, Reason, Terms,
     hash::{self, Kind, StateHash},
-    paging::{Content, Draft, LONG_QUEUE_FACTOR, PAGE_BYTES, PAGES_OF_A_LONG_QUEUE, Run, Spot, Write},
+    paging::{
+        Content, Draft, LONG_QUEUE_FACTOR, MESSAGE_OVERHEAD_BYTES, PAGE_BYTES, PAGES_OF_A_BACKLOG,
+        PAGES_OF_A_LONG_QUEUE, Run, Spot, Write,
+    },
 };
 use crate::session::Session;
 
@@ -34,7 +37,7 @@ pub(super) struct Messages {
     bytes: u64,
     /// Those of `bytes` that are in memory.
     bytes_here: u64,
-    /// Of these, what belongs to ready messages.
+    /// What the ready messages among these weigh.
     ready_here: u64,
     /// Bytes of the bodies of ready messages.
     ready_bytes: u64,
@@ -129,6 +132,11 @@ impl Item {
         if matches!(self.content, Content::Here(_)) { self.bytes() } else { 0 }
     }
 
+    /// The same, with what holds it together.
+    fn weight_here(&self) -> u64 {
+        if matches!(self.content, Content::Here(_)) { self.bytes() + MESSAGE_OVERHEAD_BYTES } else { 0 }
+    }
+
     /// Whether it was never handed out, and is in memory.
     fn is_fresh(&self) -> bool {
         self.count == 0 && self.failures == 0 && matches!(self.content, Content::Here(_))
@@ -209,7 +217,7 @@ impl Messages {
     fn count_ready(&mut self, number: MessageNumber, item: &Item) {
         self.bytes += item.bytes();
         self.bytes_here += item.bytes_here();
-        self.ready_here += item.bytes_here();
+        self.ready_here += item.weight_here();
         self.ready_bytes += item.body;
         self.hash.add(ready_hash(number, item));
     }
@@ -288,30 +296,35 @@ impl Messages {
     /// and a page.
     pub(super) fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
         let page = page * self.page_factor() as u64;
+        let most = if self.is_backlog() { 0 } else { most };
         while self.ready_here > most + page && !self.by_time {
-            let (mut last, mut bytes) = (Vec::new(), 0);
-            while bytes < page
+            let (mut last, mut weight) = (Vec::new(), 0);
+            while weight < page
                 && let Some(entry) = self.ready.last_entry().filter(|entry| entry.get().is_fresh())
             {
                 let (place, item) = entry.remove_entry();
-                bytes += item.bytes();
+                weight += item.weight_here();
                 last.push((place, item));
             }
             if last.is_empty() {
                 // What was put back stands behind them: it waits for the next snapshot.
                 return;
             }
-            self.write_runs(last.into_iter().rev(), write);
+            self.write_runs(last.into_iter().rev(), Draft::of_about(weight as usize), write);
         }
+    }
+
+    fn is_backlog(&self) -> bool {
+        self.runs.len() >= PAGES_OF_A_BACKLOG
     }
 
     fn page_factor(&self) -> usize {
         if self.runs.len() < PAGES_OF_A_LONG_QUEUE { 1 } else { LONG_QUEUE_FACTOR }
     }
 
-    /// Puts ready messages into pages that were in memory. They come in the order of their places.
-    fn write_runs(&mut self, fresh: impl IntoIterator<Item = (Place, Item)>, write: Write<'_>) {
-        let (mut draft, bytes_max) = (Draft::default(), PAGE_BYTES * self.page_factor());
+    /// Puts ready messages into pages that were in memory, first into `draft`. They come in the order of their places.
+    fn write_runs(&mut self, fresh: impl IntoIterator<Item = (Place, Item)>, mut draft: Draft, write: Write<'_>) {
+        let bytes_max = PAGE_BYTES * self.page_factor();
         for (place, item) in fresh {
             if !draft.add(place.2, &item, bytes_max) {
                 let full = std::mem::take(&mut draft).finish(write);
@@ -319,20 +332,23 @@ impl Messages {
                 assert!(draft.add(place.2, &item, bytes_max), "an empty page takes any message");
             }
             self.bytes_here -= item.bytes();
-            self.ready_here -= item.bytes();
+            self.ready_here -= item.weight_here();
         }
         draft.finish(write).into_iter().for_each(|run| self.keep_run(run));
     }
 
-    /// Moves all messages from memory to pages, if they take `least` bytes or more.
+    /// Moves all messages from memory to pages, if they take `least` bytes or more. The end of a backlog goes anyway.
     pub(super) fn page_out(&mut self, least: u64, write: Write<'_>) {
-        if self.bytes_here < least {
+        let all = self.bytes_here >= least;
+        if !all && !self.is_backlog() {
             return;
         }
         let in_line = |item: &Item| item.is_fresh() && !self.by_time;
-        let (fresh, others) = std::mem::take(&mut self.ready).into_iter().partition(|(_, item)| in_line(item));
-        self.ready = others;
-        self.write_runs(fresh, write);
+        let fresh: Vec<_> = self.ready.extract_if(.., |_, item| in_line(item)).collect();
+        self.write_runs(fresh, Draft::default(), write);
+        if !all {
+            return;
+        }
         let held = self.held.values_mut().map(|held| &mut held.item);
         let others = held.chain(self.dead.values_mut().map(|(item, _)| item)).chain(self.ready.values_mut());
         let mut here: Vec<&mut Item> = others.filter(|item| matches!(item.content, Content::Here(_))).collect();
@@ -358,7 +374,7 @@ impl Messages {
     fn taken(&mut self, number: MessageNumber, item: &Item) {
         self.bytes -= item.bytes();
         self.bytes_here -= item.bytes_here();
-        self.ready_here -= item.bytes_here();
+        self.ready_here -= item.weight_here();
         self.ready_bytes -= item.body;
         self.hash.remove(ready_hash(number, item));
     }

@@ -20,7 +20,15 @@ pub const PAGE_BYTES: usize = 256 << 10;
 /// indexes.
 pub(super) const PAGES_OF_A_LONG_QUEUE: usize = 512;
 /// So many times as large.
-pub(super) const LONG_QUEUE_FACTOR: usize = 4;
+pub(super) const LONG_QUEUE_FACTOR: usize = 2;
+
+/// A queue that has so many pages keeps no ready message in memory that it could put into a full one. Its consumers
+/// read from disk anyway, and every snapshot would write these messages again, while publishers wait.
+pub(super) const PAGES_OF_A_BACKLOG: usize = 8;
+
+/// About what a message takes in memory beside its contents. It counts when pages are filled, or small messages would
+/// gather by the hundred thousand, and hold everybody up when they are written.
+pub(super) const MESSAGE_OVERHEAD_BYTES: u64 = 256;
 
 /// Writes a page with its index.
 pub type Write<'a> = &'a mut dyn FnMut(Bytes, Bytes) -> Page;
@@ -160,6 +168,11 @@ pub(super) struct Draft {
 }
 
 impl Draft {
+    /// A page with room for about `bytes`, so that it is not copied while it grows.
+    pub(super) fn of_about(bytes: usize) -> Self {
+        Self { contents: Vec::with_capacity(bytes), ..Self::default() }
+    }
+
     /// Adds a message behind those before it, if the page has fewer than `bytes_max` and the index words for it.
     pub(super) fn add(&mut self, number: MessageNumber, item: &Item, bytes_max: usize) -> bool {
         let Content::Here(message) = &item.content else { return false };

@@ -47,7 +47,7 @@ const DECLINED_TICKS: u64 = 3 * PATIENCE_TICKS;
 
 /// So many bytes of pages may wait until they are written, unless somebody waits for them. Much at once would hold up
 /// the log's syncs.
-const UNWRITTEN_BYTES_MAX: u64 = 1 << 20;
+const UNWRITTEN_BYTES_MAX: u64 = 256 << 10;
 
 /// What is under way to disk, and between this node and others.
 #[derive(Default)]

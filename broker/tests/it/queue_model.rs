@@ -253,9 +253,9 @@ proptest! {
     }
 }
 
-/// A queue of `count` messages of 64 KiB, nearly all in pages; and how large each page was.
-fn long_queue(count: u64, pages: &Pages<MemoryDisk>) -> (QueueState, Vec<usize>) {
-    let (mut state, mut sizes, message) = (QueueState::default(), Vec::new(), message(&[7; 64 << 10]));
+/// A queue of `count` messages of `bytes` bytes, nearly all in pages; and how large each page was.
+fn long_queue(count: u64, bytes: usize, pages: &Pages<MemoryDisk>) -> (QueueState, Vec<usize>) {
+    let (mut state, mut sizes, message) = (QueueState::default(), Vec::new(), message(&vec![7; bytes]));
     for first in 1..=count {
         let operations = vec![Operation::Publish { channel: 1, message: message.clone() }];
         state.apply(&Command { session: session(1, 1), first, operations });
@@ -270,15 +270,36 @@ fn long_queue(count: u64, pages: &Pages<MemoryDisk>) -> (QueueState, Vec<usize>)
 
 #[test]
 fn a_long_queue_goes_on_with_larger_pages() {
-    let (_, sizes) = long_queue(2_400, &empty_pages());
+    let (_, sizes) = long_queue(2_400, 64 << 10, &empty_pages());
     let (first, later) = sizes.split_at(512);
     assert!(first.iter().all(|bytes| *bytes < 2 * PAGE_BYTES));
-    assert!(later.len() > 10 && later.iter().all(|bytes| *bytes >= 4 * PAGE_BYTES), "{later:?}");
+    assert!(later.len() > 10 && later.iter().all(|bytes| *bytes >= 2 * PAGE_BYTES), "{later:?}");
+}
+
+#[test]
+fn a_backlog_fills_its_pages_and_its_snapshot_only_names_them() {
+    for (count, bytes) in [(5_000, 1_024), (20_000, 8)] {
+        let pages = empty_pages();
+        let (mut state, sizes) = long_queue(count, bytes, &pages);
+        assert!(sizes.len() >= 8 && sizes.iter().all(|size| *size == sizes[0]), "{bytes} bytes: {sizes:?}");
+        assert!(state.bytes_in_memory() / bytes as u64 <= 1_024, "{bytes} bytes: {}", state.bytes_in_memory());
+        state.page_out(2 << 20, &mut |contents, index| pages.put(contents, index));
+        assert!(state.snapshot().len() < 4_096, "{bytes} bytes: {}", state.snapshot().len());
+        assert_eq!(state.ready_count(), count);
+    }
+}
+
+#[test]
+fn a_short_queue_stays_in_memory() {
+    let pages = empty_pages();
+    let (mut state, sizes) = long_queue(500, 1_024, &pages);
+    state.page_out(2 << 20, &mut |contents, index| pages.put(contents, index));
+    assert_eq!((sizes.len(), state.bytes_in_memory()), (0, state.bytes()));
 }
 
 #[test]
 fn a_purge_tells_of_a_long_queue_at_once() {
-    let (mut state, _) = long_queue(200, &empty_pages());
+    let (mut state, _) = long_queue(200, 64 << 10, &empty_pages());
     let purge = Command { session: session(1, 1), first: 201, operations: vec![Operation::Purge { channel: 1 }] };
     let effects = state.apply(&purge);
     assert!(effects.len() == 2 && effects.contains(&Effect::SettledAll { numbers: 1..=200 }), "{effects:?}");
