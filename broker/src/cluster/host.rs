@@ -198,6 +198,10 @@ impl<P: Platform> Host for ClusterHost<P> {
         self.inner.applied.notify_waiters();
     }
 
+    fn memory_for_logs(&self) -> u64 {
+        self.inner.room.messages_max()
+    }
+
     fn tick(&self) {
         let inner = &self.inner;
         let now = inner.platform.now();

@@ -1,10 +1,10 @@
 //! How much room a node has for messages, in memory and on disk, and who waits until there is more.
 //!
 //! Every node has a replica of every queue. Most of what waits in one goes to disk as it comes, and the rest with a
-//! snapshot; so if memory runs short, the queue that takes the most is asked for one. If messages come faster than
+//! snapshot; so if memory runs short, the queues that take the most are asked for one. If messages come faster than
 //! that, or the disk is nearly full, publishers have to wait: all nodes would run out of it at once.
 
-use std::{cell::Cell, rc::Rc, time::Duration};
+use std::{cell::Cell, collections::BinaryHeap, rc::Rc, time::Duration};
 
 use tokio::sync::Notify;
 
@@ -39,6 +39,9 @@ const GATHER_INTERVALS: u64 = 10;
 
 /// A queue that has less in memory is not worth a snapshot, in bytes.
 const HEAVY_BYTES_MIN: u64 = 64 << 10;
+
+/// That is so unless many such queues would fill the memory together, and take at least so many bytes.
+const LIGHT_BYTES_MIN: u64 = 1 << 20;
 
 /// Pages that nobody needs any more may fill so many files before anybody looks for them.
 const WASTED_FILES: u64 = 2;
@@ -90,6 +93,10 @@ impl Room {
         }
     }
 
+    pub(super) fn messages_max(&self) -> u64 {
+        self.messages_max.get()
+    }
+
     pub(super) fn is_short_of_memory(&self) -> bool {
         self.messages.get() > self.messages_max.get()
     }
@@ -114,16 +121,22 @@ impl<P: Platform> Inner<P> {
         self.room.messages.get() + self.pages.get().map_or(0, Pages::unwritten_bytes)
     }
 
-    /// To be called at each tick: the queue that takes the most memory moves it to disk, if there is too little.
+    /// To be called at each tick: the queues that take the most memory move it to disk, if there is too little.
     pub(super) fn keep_memory(&self) {
         self.platform.holds(self.contents());
         if !self.room.is_short_of_memory() {
             return;
         }
         let queues = self.queues.borrow();
-        let heaviest = queues.iter().map(|(group, queue)| (queue.state.bytes_in_memory(), *group)).max();
-        if let Some((_, group)) = heaviest.filter(|(bytes, _)| *bytes >= HEAVY_BYTES_MIN) {
+        let share = self.room.messages_max().max(LIGHT_BYTES_MIN) / queues.len().max(1) as u64;
+        let weighed = queues.iter().map(|(group, queue)| (queue.state.bytes_in_memory(), *group));
+        let mut heavy: BinaryHeap<_> = weighed.filter(|(bytes, _)| *bytes >= share.min(HEAVY_BYTES_MIN)).collect();
+        let mut excess = self.room.messages.get() - self.room.messages_max();
+        while excess > 0
+            && let Some((bytes, group)) = heavy.pop()
+        {
             self.driver.snapshot(group);
+            excess = excess.saturating_sub(bytes);
         }
     }
 

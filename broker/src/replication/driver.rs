@@ -65,6 +65,8 @@ pub struct Driver<P: Platform, H: Host> {
     pub(super) touched: BTreeSet<GroupId>,
     /// Groups whose newest snapshot has other members than count now.
     pub(super) outdated: BTreeSet<GroupId>,
+    /// The group that was the last to give up entries for lack of memory.
+    pub(super) shortened_last: GroupId,
     pub(super) ticks: u64,
     pub(super) gathering: Batch,
     /// Batches that the log is busy with, oldest first.
@@ -129,6 +131,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             moving: BTreeSet::new(),
             touched: BTreeSet::new(),
             outdated: BTreeSet::new(),
+            shortened_last: GroupId::META,
             ticks: 0,
             gathering: Batch::of(Record::Format(format::CURRENT)),
             in_flight: VecDeque::new(),
@@ -377,6 +380,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         self.watch_probations();
         self.watch_transfers();
+        self.bound_logs();
         self.recount_room();
         self.reconcile();
         self.host.tick();

@@ -68,6 +68,11 @@ pub trait Host: 'static {
     /// Pages that were in memory are on disk.
     fn pages_written(&self) {}
 
+    /// Bytes of applied entries that the logs of all groups may keep in memory together.
+    fn memory_for_logs(&self) -> u64 {
+        u64::MAX
+    }
+
     /// One tick has passed.
     fn tick(&self);
 }

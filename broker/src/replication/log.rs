@@ -19,7 +19,7 @@ use crate::{
 const ENTRY_OVERHEAD_BYTES: u64 = 24;
 
 /// The memory that entries behind a snapshot may take, in bytes.
-const TAIL_BYTES_MAX: usize = 8 << 20;
+const TAIL_BYTES_MAX: u64 = 8 << 20;
 
 pub(crate) struct GroupLog {
     hard_state: HardState,
@@ -29,6 +29,12 @@ pub(crate) struct GroupLog {
     /// Index and term of what comes right before `entries`: at or before the snapshot's index.
     before: (u64, u64),
     entries: VecDeque<Entry>,
+    /// Of their data.
+    bytes: u64,
+}
+
+fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 {
+    entries.into_iter().map(|entry| entry.data.len() as u64).sum()
 }
 
 impl GroupLog {
@@ -36,7 +42,7 @@ impl GroupLog {
     pub(crate) fn new(members: Members, recovered: Option<RecoveredGroup>) -> Self {
         let Some(recovered) = recovered else {
             let (hard_state, entries) = (HardState::default(), VecDeque::new());
-            return Self { hard_state, members, snapshot: None, before: (0, 0), entries };
+            return Self { hard_state, members, snapshot: None, before: (0, 0), entries, bytes: 0 };
         };
         let hard_state = HardState {
             term: recovered.hard_state.term.0,
@@ -46,8 +52,8 @@ impl GroupLog {
         };
         let before = recovered.snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.index.0, snapshot.term.0));
         let members = recovered.snapshot.as_ref().map_or(members, |snapshot| snapshot.members.clone());
-        let entries = recovered.entries.iter().map(entry_to_raft).collect();
-        Self { hard_state, members, snapshot: recovered.snapshot, before, entries }
+        let entries: VecDeque<Entry> = recovered.entries.iter().map(entry_to_raft).collect();
+        Self { hard_state, members, snapshot: recovered.snapshot, before, bytes: bytes_of(&entries), entries }
     }
 
     /// Those that count at the applied index.
@@ -70,6 +76,7 @@ impl GroupLog {
         assert!(first.index > self.before.0, "an entry at {} would replace compacted ones", first.index);
         let keep = (first.index - self.before.0 - 1) as usize;
         assert!(keep <= self.entries.len(), "an entry at {} would leave a gap in the log", first.index);
+        self.bytes = self.bytes - bytes_of(self.entries.range(keep..)) + bytes_of(entries);
         self.entries.truncate(keep);
         self.entries.extend(entries.iter().cloned());
     }
@@ -78,6 +85,7 @@ impl GroupLog {
     pub(crate) fn install(&mut self, snapshot: Snapshot) {
         self.before = (snapshot.index.0, snapshot.term.0);
         self.entries.clear();
+        self.bytes = 0;
         self.members = snapshot.members.clone();
         self.hard_state.commit = self.hard_state.commit.max(snapshot.index.0);
         self.snapshot = Some(snapshot);
@@ -86,6 +94,13 @@ impl GroupLog {
     /// Keeps `snapshot` in place of the entries that it covers, except the last `tail` of those (fewer if they are
     /// large), which spare a slow follower the snapshot.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, tail: u64) {
+        self.snapshot = Some(snapshot);
+        self.cut_tail(tail, TAIL_BYTES_MAX);
+    }
+
+    /// Of the entries that the snapshot covers, keeps the last `tail`, as far as they have no more than `bytes_max`.
+    pub(crate) fn cut_tail(&mut self, tail: u64, bytes_max: u64) {
+        let Some(snapshot) = &self.snapshot else { return };
         let covered = self.entries.partition_point(|entry| entry.index <= snapshot.index.0);
         let mut bytes = 0;
         let kept = self
@@ -94,14 +109,23 @@ impl GroupLog {
             .rev()
             .take(tail as usize)
             .take_while(|entry| {
-                bytes += entry.data.len();
-                bytes <= TAIL_BYTES_MAX
+                bytes += entry.data.len() as u64;
+                bytes <= bytes_max
             })
             .count();
         for entry in self.entries.drain(..covered - kept) {
             self.before = (entry.index, entry.term);
+            self.bytes -= entry.data.len() as u64;
         }
-        self.snapshot = Some(snapshot);
+    }
+
+    /// What the entries hold.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn snapshot_bytes(&self) -> u64 {
+        self.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len() as u64)
     }
 
     /// See [`Self::compact`], which must follow.
@@ -222,6 +246,21 @@ mod tests {
         assert_eq!(log.term(4), Err(StorageError::Compacted.into()));
         let entries = log.entries(6, 10, 250, GetEntriesContext::empty(false)).expect("within the log");
         assert_eq!(entries.iter().map(|entry| entry.index).collect::<Vec<_>>(), [6, 7]);
+    }
+
+    #[test]
+    fn a_shorter_tail_frees_its_bytes_and_none_that_the_snapshot_lacks() {
+        let (mut log, each) = (log(9), entry(1, 1).data.len() as u64);
+        log.cut_tail(u64::MAX, 0);
+        assert_eq!((log.first_index(), log.bytes()), (Ok(1), 9 * each), "there is no snapshot");
+        log.compact(snapshot(6), 4);
+        log.cut_tail(u64::MAX, 2 * each);
+        assert_eq!((log.first_index(), log.bytes()), (Ok(5), 5 * each));
+        log.append(&[entry(8, 2)]);
+        log.cut_tail(u64::MAX, 0);
+        assert_eq!((log.first_index(), log.term(6), log.bytes()), (Ok(7), Ok(1), 2 * each));
+        log.install(snapshot(20));
+        assert_eq!(log.bytes(), 0);
     }
 
     #[test]

@@ -24,6 +24,7 @@ mod large;
 mod link;
 mod log;
 mod membership;
+mod memory;
 mod operate;
 mod paging;
 mod probation;

@@ -22,6 +22,8 @@ pub(super) struct Machines {
     world: World,
     pub(super) disks: BTreeMap<NodeId, MemoryDisk>,
     compaction: Compaction,
+    /// What `--memory` says.
+    pub(super) memory: u64,
 }
 
 pub(super) struct Process {
@@ -39,12 +41,13 @@ pub(super) struct Channel {
 impl Machines {
     pub(super) fn new(compaction: Compaction) -> Self {
         let disks = NODES.into_iter().map(|node| (node, MemoryDisk::default())).collect();
-        Self { world: World::default(), disks, compaction }
+        Self { world: World::default(), disks, compaction, memory: u64::MAX }
     }
 
-    async fn start(&self, node: NodeId) -> Process {
+    pub(super) async fn start(&self, node: NodeId) -> Process {
         let peers = NODES.into_iter().map(|node| (node, format!("{node}:25672"))).collect();
-        let config = Config { compaction: self.compaction, ..Config::new(node, format!("{node}:5672"), peers) };
+        let mut config = Config { compaction: self.compaction, ..Config::new(node, format!("{node}:5672"), peers) };
+        config.clients.contents_max = self.memory;
         let platform = MemoryPlatform::new(node, self.world.clone(), self.disks[&node].clone());
         let (cluster, driver) = node::join(platform.clone(), &config).await.expect("the disk is sound");
         platform.spawn("driver", async move { panic!("the driver ended: {}", driver.run().await) });
@@ -61,7 +64,7 @@ impl Machines {
 }
 
 impl Process {
-    async fn declare(&self, name: &str) -> GroupId {
+    pub(super) async fn declare(&self, name: &str) -> GroupId {
         let placement = routing::place(&NODES, self.platform.node(), 3);
         let operation = MetaOperation::DeclareQueue { name: name.to_owned(), spec: QueueSpec::default(), placement };
         match self.cluster.change_meta(operation).await {
@@ -76,13 +79,13 @@ impl Process {
     }
 
     /// Waits until this replica knows the queue.
-    async fn sees(&self, group: GroupId) {
+    pub(super) async fn sees(&self, group: GroupId) {
         while !self.cluster.meta().queues().any(|(_, queue)| queue.group == group) {
             self.platform.sleep(Duration::from_millis(10)).await;
         }
     }
 
-    fn kill(&self) {
+    pub(super) fn kill(&self) {
         self.platform.kill();
     }
 
@@ -99,7 +102,7 @@ impl Channel {
         assert_eq!(event, ChannelEvent::Outcome { group, sequence, outcome: Outcome::Done });
     }
 
-    async fn attach(&mut self, group: GroupId) {
+    pub(super) async fn attach(&mut self, group: GroupId) {
         let attach = Operation::Attach { channel: self.id, consumer: 1, prefetch: None, acks: Acks::Manual };
         self.cluster.submit(group, attach);
     }

@@ -4,6 +4,7 @@ mod amqp_protocol;
 mod cluster;
 mod formats;
 mod management;
+mod many_queues;
 mod memory;
 mod operator;
 mod queue_model;

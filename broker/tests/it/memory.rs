@@ -42,6 +42,8 @@ pub(crate) struct MemoryPlatform {
     random: Rc<Cell<u64>>,
     tasks: Rc<RefCell<Vec<AbortHandle>>>,
     pub(crate) observed: Rc<RefCell<Vec<Observation>>>,
+    /// Bytes of messages in memory, as the node said last.
+    pub(crate) held: Rc<Cell<u64>>,
 }
 
 impl MemoryPlatform {
@@ -49,7 +51,8 @@ impl MemoryPlatform {
     #[expect(clippy::disallowed_methods, reason = "this is the clock that Platform::now stands for")]
     pub(crate) fn new(node: NodeId, world: World, disk: MemoryDisk) -> Self {
         let random = Rc::new(Cell::new(node.0));
-        Self { node, world, disk, origin: Instant::now(), random, tasks: Rc::default(), observed: Rc::default() }
+        let (tasks, observed, held) = Default::default();
+        Self { node, world, disk, origin: Instant::now(), random, tasks, observed, held }
     }
 
     /// Connects to `address` as soon as somebody listens there.
@@ -125,6 +128,10 @@ impl Platform for MemoryPlatform {
         let handle = tokio::task::spawn_local(task).abort_handle();
         self.tasks.borrow_mut().push(handle.clone());
         handle
+    }
+
+    fn holds(&self, bytes: u64) {
+        self.held.set(bytes);
     }
 
     fn observe(&self, observation: Observation) {

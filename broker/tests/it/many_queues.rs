@@ -1,0 +1,103 @@
+//! Queues that are small, each of them, and too much for the nodes' memory together.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use warren::{
+    cluster::ChannelEvent,
+    platform::{GroupId, Observation, Platform},
+    queue::{Message, Operation},
+    replication::Compaction,
+};
+
+use crate::cluster::{Channel, Machines, NODES, Process, simulate};
+
+const QUEUES: usize = 100;
+const MESSAGES: u8 = 12;
+const BODY_BYTES: usize = 4 << 10;
+const MEMORY: u64 = 2 << 20;
+
+/// No queue has enough for a snapshot of its own.
+fn machines() -> Machines {
+    let mut machines = Machines::new(Compaction { bytes: 64 << 10, ..Compaction::default() });
+    machines.memory = MEMORY;
+    machines
+}
+
+async fn declare(process: &Process) -> Vec<GroupId> {
+    let mut groups = Vec::new();
+    for number in 0..QUEUES {
+        groups.push(process.declare(&format!("queue {number}")).await);
+    }
+    groups
+}
+
+async fn ask(channel: &mut Channel, group: GroupId, operation: Operation) {
+    channel.cluster.submit(group, operation);
+    assert!(matches!(channel.events.recv().await, Some(ChannelEvent::Outcome { .. })));
+}
+
+async fn fill(channel: &mut Channel, group: GroupId) {
+    for number in 0..MESSAGES {
+        let message = Message { body: Bytes::from(vec![number; BODY_BYTES]), ..Message::default() };
+        ask(channel, group, Operation::Publish { channel: channel.id, message }).await;
+    }
+}
+
+async fn assert_all_there(process: &Process, group: GroupId) {
+    process.sees(group).await;
+    let mut consumer = process.channel();
+    consumer.attach(group).await;
+    let mut next = 0;
+    while next < MESSAGES {
+        if let Some(ChannelEvent::Deliver { delivery, .. }) = consumer.events.recv().await {
+            assert_eq!(delivery.message.body, vec![next; BODY_BYTES]);
+            next += 1;
+        }
+    }
+}
+
+#[test]
+fn as_many_as_it_takes_go_to_disk_at_once() {
+    simulate(async {
+        let nodes = machines().start_all().await;
+        let (groups, mut publisher) = (declare(&nodes[0]).await, nodes[0].channel());
+        for &group in &groups {
+            fill(&mut publisher, group).await;
+        }
+        nodes[0].platform.sleep(Duration::from_millis(200)).await;
+        for node in &nodes {
+            assert!((1..=MEMORY / 2).contains(&node.platform.held.get()), "{}", node.platform.held.get());
+        }
+        for group in groups {
+            assert_all_there(&nodes[1], group).await;
+        }
+    });
+}
+
+#[test]
+fn their_logs_are_cut_and_a_node_that_was_away_gets_snapshots() {
+    simulate(async {
+        let machines = machines();
+        let nodes = machines.start_all().await;
+        let (groups, mut publisher) = (declare(&nodes[0]).await, nodes[0].channel());
+        nodes[2].kill();
+        // The messages themselves never fill the memory.
+        let (&kept, purged) = groups.split_first().expect("there are some");
+        fill(&mut publisher, kept).await;
+        for &group in purged {
+            fill(&mut publisher, group).await;
+            let channel = publisher.id;
+            ask(&mut publisher, group, Operation::Purge { channel }).await;
+        }
+        nodes[0].platform.sleep(Duration::from_secs(1)).await;
+        let back = machines.start(NODES[2]).await;
+        assert_all_there(&back, kept).await;
+        back.platform.sleep(Duration::from_secs(5)).await;
+        let observed = back.platform.observed.borrow();
+        let installed = observed.iter().filter(|seen| matches!(seen, Observation::SnapshotInstalled { .. })).count();
+        // The others have their whole log still.
+        let whole = (QUEUES.saturating_sub(installed) * usize::from(MESSAGES) * BODY_BYTES) as u64;
+        assert!(whole <= MEMORY / 2, "{installed} snapshots");
+    });
+}
