@@ -15,7 +15,7 @@ use std::{
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use warren::{
-    amqp::CertificateName,
+    amqp::{CONTENTS_MAX_LEAST, CertificateName},
     log,
     node::{Config, Definitions, Http},
     platform::{
@@ -43,9 +43,6 @@ A fourth one, later: it knows itself and those who began the cluster, and waits 
 
 /// RabbitMQ's port for the same, on this machine only.
 const HTTP_ADDRESS: &str = "127.0.0.1:15672";
-
-/// Less for messages is a mistake.
-const MEMORY_LEAST: u64 = 1 << 20;
 
 /// A clustered AMQP 0-9-1 broker with Raft-replicated quorum queues.
 #[derive(Parser)]
@@ -436,7 +433,7 @@ fn size(text: &str) -> Result<u64, String> {
 /// As [`size()`], but for a number whose unit was forgotten.
 fn memory_size(text: &str) -> Result<u64, String> {
     size(text).and_then(|bytes| match bytes {
-        ..MEMORY_LEAST => Err(format!("{bytes} bytes hold no message of any size: write it as 4GiB or 500MB")),
+        ..CONTENTS_MAX_LEAST => Err(format!("{bytes} bytes hold no message of any size: write it as 4GiB or 500MB")),
         _ => Ok(bytes),
     })
 }

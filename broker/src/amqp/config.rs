@@ -51,6 +51,9 @@ pub const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1800);
 /// What may wait for a queue unless somebody says otherwise, in bytes.
 pub const BACKLOG_MAX: usize = 8 << 20;
 
+/// The least memory that an operator may give to messages, in bytes.
+pub const CONTENTS_MAX_LEAST: u64 = 1 << 20;
+
 /// The smallest frame size that a client may ask for, in bytes.
 pub const FRAME_MAX_LEAST: u32 = 4096;
 

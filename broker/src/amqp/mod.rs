@@ -53,7 +53,7 @@ use tokio::io::DuplexStream;
 
 pub(crate) use arguments::arguments;
 pub use certificate::CertificateName;
-pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, FRAME_MAX_LEAST};
+pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
 
 pub(crate) use self::{access::GUEST_IS_LOCAL, tally::Counted};
 use self::{passwords::Passwords, tally::Tally};

@@ -40,8 +40,9 @@ const GATHER_INTERVALS: u64 = 10;
 /// A queue that has less in memory is not worth a snapshot, in bytes.
 const HEAVY_BYTES_MIN: u64 = 64 << 10;
 
-/// That is so unless many such queues would fill the memory together, and take at least so many bytes.
-const LIGHT_BYTES_MIN: u64 = 1 << 20;
+/// That is so unless many such queues would fill the memory together, and take at least so many bytes: half of the
+/// least memory that a node can have, or its publishers could wait for queues that are all too short to move.
+const LIGHT_BYTES_MIN: u64 = 512 << 10;
 
 /// Pages that nobody needs any more may fill so many files before anybody looks for them.
 const WASTED_FILES: u64 = 2;

@@ -40,6 +40,8 @@ pub struct NodePlan {
     pub definitions: Option<PathBuf>,
     /// How long its clients may keep a message; nodes of earlier builds know only the usual time.
     pub consumer_timeout: Option<Duration>,
+    /// Bytes that messages may take of its memory, if there is a limit.
+    pub memory: Option<u64>,
 }
 
 impl NodePlan {
@@ -56,6 +58,7 @@ impl NodePlan {
         arguments.extend(peers);
         arguments.extend(self.definitions.iter().map(|file| format!("--definitions={}", file.display())));
         arguments.extend(self.consumer_timeout.map(|timeout| format!("--consumer-timeout={}", timeout.as_millis())));
+        arguments.extend(self.memory.map(|bytes| format!("--memory={bytes}")));
         arguments
     }
 }
@@ -70,6 +73,7 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
     let mut config = Config::new(plan.node, plan.clients, plan.peers);
     config.cluster_address = plan.cluster;
     config.clients.consumer_timeout = plan.consumer_timeout.unwrap_or(config.clients.consumer_timeout);
+    config.clients.contents_max = plan.memory.unwrap_or(config.clients.contents_max);
     if let Some(file) = plan.definitions {
         let text = std::fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
         config.definitions = Some(Definitions::read(&text)?);
@@ -123,6 +127,7 @@ pub async fn start(
             data: data.clone(),
             definitions,
             consumer_timeout: Some(scenario.cluster.consumer_timeout).filter(|timeout| *timeout != CONSUMER_TIMEOUT),
+            memory: scenario.cluster.memory,
         };
         let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables: Vec::new(), data };
         cluster.add(node, launch, clients.clone())?;

@@ -50,6 +50,8 @@ pub struct NodePlan {
     pub segment_bytes: u64,
     /// Bytes that may wait for a queue.
     pub backlog: usize,
+    /// Bytes that messages may take of its memory, if there is a limit. The first releases have none.
+    pub memory: Option<u64>,
     /// Bytes that a disk must have left, or publishers wait. The first releases do not see how full it is.
     pub disk_min: u64,
     /// Policies, as a file of definitions.
@@ -117,7 +119,7 @@ pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, Machine
 }
 
 fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
-    let Cluster { compact_after, backlog, consumer_timeout, .. } = scenario.cluster;
+    let Cluster { compact_after, backlog, memory, consumer_timeout, .. } = scenario.cluster;
     let disk_min = match scenario.run.disk.size {
         BOUNDLESS => 0,
         size => size / 4,
@@ -136,6 +138,7 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
         compact_after,
         segment_bytes,
         backlog: usize::try_from(backlog).expect("a backlog fits in memory"),
+        memory,
         disk_min,
         definitions: definitions(scenario, node).map(|json| json.to_string()),
         consumer_timeout,
@@ -166,6 +169,11 @@ fn run_today(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, 
     config.definitions = definitions_of(plan);
     config.password_memory = PASSWORD_MEMORY;
     config.clients.backlog_max = plan.backlog;
+    if let Some(memory) = plan.memory {
+        config.clients.contents_max = memory;
+        // Logs may take as much as four that are due for a snapshot. A small node has that in proportion.
+        config.compaction.bytes = config.compaction.bytes.min(memory / 8);
+    }
     config.clients.window = WINDOW;
     config.disk_min = plan.disk_min;
     if plan.disk_min > 0 {

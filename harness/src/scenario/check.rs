@@ -131,6 +131,7 @@ impl Checker<'_> {
                 spares,
                 compact_after: file.cluster.compact_after.or(4096),
                 backlog: self.problems.size(&file.cluster.backlog, Some(BACKLOG)).unwrap_or(BACKLOG),
+                memory: self.memory(&file.cluster.memory),
                 consumer_timeout: self.time(
                     &file.cluster.consumer_timeout,
                     Spread::exactly(CONSUMER_TIMEOUT),
@@ -203,6 +204,17 @@ impl Checker<'_> {
             self.problems.add(&at.span, "no node can begin on so small a disk", "16MiB is the least", help);
         }
         size.max(DISK_MIN)
+    }
+
+    fn memory(&mut self, field: &Field<SizeText>) -> Option<u64> {
+        let size = self.problems.size(field, None)?;
+        if let Field(Some(at)) = field
+            && size < warren::amqp::CONTENTS_MAX_LEAST
+        {
+            let help = Some("write `memory = \"4MiB\"` or more, or leave it out".to_owned());
+            self.problems.add(&at.span, "no node runs with so little memory", "1MiB is the least", help);
+        }
+        Some(size)
     }
 
     fn sector(&mut self, field: &Field<SizeText>) -> u64 {

@@ -156,6 +156,9 @@ pub(super) struct ClusterTable {
     /// Bytes that may wait for a queue at a node; beyond that the node stops the queue's publishers and says so
     /// (`connection.blocked`), until half of it is left. Default 8MiB.
     pub(super) backlog: Field<SizeText>,
+    /// What messages may take of each Warren node's memory (`warren serve --memory`), 1MiB or more. At half of it
+    /// queues move to disk; beyond it publishers have to wait. Default: no limit.
+    pub(super) memory: Field<SizeText>,
     /// How long a client may keep a message that it neither acks nor gives back, up to 24h; then the broker closes its
     /// channel (`consumer_timeout`). 0s is for ever. Default 30min.
     pub(super) consumer_timeout: Field<DurationText>,

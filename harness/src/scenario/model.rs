@@ -167,6 +167,8 @@ pub struct Cluster {
     pub compact_after: u64,
     /// Bytes that may wait for a queue at a node before the node stops the queue's publishers.
     pub backlog: u64,
+    /// Bytes that messages may take of a node's memory before publishers have to wait, if there is a limit.
+    pub memory: Option<u64>,
     /// How long a client may keep a message before its channel is closed; zero: for ever.
     pub consumer_timeout: Duration,
 }

@@ -46,6 +46,9 @@ impl Scenario {
         if self.cluster.backlog != BACKLOG {
             line(out, "backlog", quoted(&format!("{}B", self.cluster.backlog)));
         }
+        if let Some(memory) = self.cluster.memory {
+            line(out, "memory", quoted(&format!("{memory}B")));
+        }
         if self.cluster.consumer_timeout != CONSUMER_TIMEOUT {
             line(out, "consumer-timeout", time(self.cluster.consumer_timeout));
         }
@@ -453,7 +456,7 @@ version = 1
 name = "actions"
 description = "A \"quoted\" name"
 run = { duration = "60s", client = "native", tick = "500us" }
-cluster = { nodes = 5, backlog = "16KiB" }
+cluster = { nodes = 5, backlog = "16KiB", memory = "3MiB" }
 queues = [{ name = "orders", group-size = 5 }]
 publishers = [{ name = "pub", queue = "orders", rate = 0.5, messages = 7, confirms = false, retry = false }]
 [timeline]

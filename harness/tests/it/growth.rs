@@ -1,6 +1,6 @@
 //! How large nodes and queues grow in whole runs, and the limits on that.
 
-use ferret::run::RunOutput;
+use ferret::{history::EventKind, run::RunOutput};
 use ferret_reports::{Growth, Verdict};
 
 use super::play::{self, Play};
@@ -34,4 +34,37 @@ fn what_is_consumed_at_once_leaves_memory() {
     let (output, growth) = grown(WITH_CONSUMER);
     assert!(growth.memory_max_bytes.is_some_and(|bytes| bytes < 400 << 10), "{growth:?}");
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
+}
+
+/// 80 messages of 100 KiB within a second, each to six queues.
+fn flooded(cluster: &str) -> RunOutput {
+    let play = Play {
+        run: "duration = \"1s\"",
+        clients: r#"
+[[exchanges]]
+name = "all"
+type = "fanout"
+queues = ["orders", "a", "b", "c", "d", "e"]
+[[publishers]]
+name = "pub"
+queue = "orders"
+exchange = "all"
+rate = 80
+body = "100KiB"
+"#,
+        ..Play::default()
+    };
+    let queues = ["a", "b", "c", "d", "e"].map(|name| format!("[[queues]]\nname = \"{name}\"\n")).concat();
+    play::run(&play::parse(&(play.text().replace("nodes = 3", cluster) + &queues)), 1)
+}
+
+#[test]
+fn a_node_that_is_short_of_memory_stops_its_publishers_and_loses_nothing() {
+    let (limited, unlimited) = (flooded("nodes = 3\nmemory = \"1MiB\""), flooded("nodes = 3"));
+    let stopped =
+        |output: &RunOutput| output.history.events.iter().any(|event| matches!(event.kind, EventKind::Blocked { .. }));
+    assert!(stopped(&limited) && !stopped(&unlimited));
+    let held = |output: &RunOutput| output.record.growth.as_ref().and_then(|growth| growth.memory_max_bytes);
+    assert!(held(&limited) < Some(3 << 20) && held(&unlimited) > Some(6 << 20));
+    assert_eq!(limited.record.verdict, Verdict::Pass, "{:?}", limited.record.reasons);
 }

@@ -215,3 +215,9 @@ fn no_size_is_suggested_that_would_be_refused_in_turn() {
     let told = broken("nodes = 3", "nodes = 3\nbacklog = [1]");
     assert!(told.contains("expected a size, found a list"), "{told}");
 }
+
+#[test]
+fn less_memory_than_a_real_node_accepts_is_refused() {
+    let told = broken("nodes = 3", "nodes = 3\nmemory = \"1023KiB\"");
+    assert!(told.contains("1MiB is the least"), "{told}");
+}

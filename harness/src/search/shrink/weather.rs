@@ -11,7 +11,7 @@ use crate::scenario::{CONSUMER_TIMEOUT, DiskSpeed, Habits, Net, Placement, Routi
 /// Defaults instead of weather and habits: all at once, then one by one.
 pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
     type Change = fn(&mut Scenario);
-    let changes: [Change; 33] = [
+    let changes: [Change; 34] = [
         |scenario| scenario.run.publish_timeout = millis(10_000),
         |scenario| scenario.run.drain = millis(20_000),
         |scenario| scenario.run.net = Net { latency: spread_of(1, 5), loss: 0.0, duplicate: 0.0 },
@@ -19,6 +19,7 @@ pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
         |scenario| scenario.run.net.duplicate = 0.0,
         |scenario| scenario.run.disk = DiskSpeed { sync: spread_of(1, 3), ..scenario.run.disk },
         |scenario| scenario.cluster.compact_after = COMPACT_AFTER,
+        |scenario| scenario.cluster.memory = None,
         |scenario| scenario.from = None,
         |scenario| scenario.cluster.consumer_timeout = CONSUMER_TIMEOUT,
         |scenario| scenario.publishers.iter_mut().for_each(|group| group.body = Spread::exactly(128)),

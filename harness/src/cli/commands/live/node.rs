@@ -34,6 +34,9 @@ pub(crate) struct NodeArgs {
     /// In milliseconds.
     #[arg(long)]
     consumer_timeout: Option<u64>,
+    /// In bytes.
+    #[arg(long)]
+    memory: Option<u64>,
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
@@ -42,9 +45,9 @@ fn peer(text: &str) -> Result<(NodeId, String), String> {
 }
 
 pub(crate) fn node(args: NodeArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
-    let NodeArgs { node, clients, cluster, peers, data, definitions, consumer_timeout } = args;
+    let NodeArgs { node, clients, cluster, peers, data, definitions, consumer_timeout, memory } = args;
     let (peers, consumer_timeout) = (peers.into_iter().collect(), consumer_timeout.map(Duration::from_millis));
-    let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout };
+    let plan = NodePlan { node: NodeId(node), clients, cluster, peers, data, definitions, consumer_timeout, memory };
     match live::run_node(plan) {
         Ok(()) => Ok(exit::PASS),
         Err(why) => refuse(&why, exit::INTERNAL, MessageFormat::Human, streams),
