@@ -1,8 +1,10 @@
 //! Frames: bytes to [`Frame`] and back (AMQP 0-9-1, 4.2).
 //!
-//! Methods are parsed and written by `amq-protocol`. The frame around them and content properties are handled here:
-//! properties stay in their wire encoding (checked once on the way in), so that a message passes through the broker
-//! without being taken apart.
+//! Methods are parsed and written by `amq-protocol`, but for the three most frequent ones. The frame around them and
+//! content properties are handled here: properties stay in their wire encoding (checked once on the way in), so that a
+//! message passes through the broker without being taken apart.
+
+mod frequent;
 
 use amq_protocol::{
     frame::{GenError, WriteContext},
@@ -121,6 +123,9 @@ pub(super) fn put_missing_end(buffer: &mut BytesMut) {
 /// # Errors
 /// If it is none, or nested too deeply.
 pub fn decode_method(payload: &[u8]) -> Result<AMQPClass, FrameError> {
+    if let Some(method) = frequent::read(payload) {
+        return Ok(method);
+    }
     if let Some(table) = nesting::method_table(payload)
         && !nesting::is_shallow(table)
     {
@@ -183,7 +188,9 @@ pub(super) fn encode_value(value: &AMQPValue) -> Vec<u8> {
 pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
     let start = out.len();
     put_head(out, FRAME_METHOD, channel, 0);
-    *out = written(gen_class(method)(WriteContext::from(std::mem::take(out))));
+    if !frequent::write(out, method) {
+        *out = written(gen_class(method)(WriteContext::from(std::mem::take(out))));
+    }
     let size = size_field(out.len() - start - FRAME_HEAD);
     out[start + FRAME_HEAD - size.len()..start + FRAME_HEAD].copy_from_slice(&size);
     out.push(FRAME_END);

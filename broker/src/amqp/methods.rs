@@ -21,6 +21,11 @@ impl<P: Platform> Channel<P> {
         if !matches!(method, AMQPClass::Exchange(_) | AMQPClass::Queue(_) | AMQPClass::Basic(Consume(_) | Get(_))) {
             return self.method(method).await;
         }
+        // What is rare and may wait is boxed, here and below: its kilobytes would be copied for every publish and ack.
+        Box::pin(self.answer_in_time(method)).await
+    }
+
+    async fn answer_in_time(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
         // Who does not read holds itself up.
         let (platform, outgoing) = (self.cluster().platform().clone(), self.parts.outgoing.clone());
         let patience = async {
@@ -51,8 +56,8 @@ impl<P: Platform> Channel<P> {
                 // Deprecated; every client may do everything it asks for here.
                 self.reply(AMQPClass::Access(access::AMQPMethod::RequestOk(access::RequestOk {})));
             }
-            AMQPClass::Exchange(method) => self.exchange_method(method).await?,
-            AMQPClass::Queue(method) => self.queue_method(method).await?,
+            AMQPClass::Exchange(method) => Box::pin(self.exchange_method(method)).await?,
+            AMQPClass::Queue(method) => Box::pin(self.queue_method(method)).await?,
             AMQPClass::Basic(method) => self.basic_method(method).await?,
             AMQPClass::Confirm(confirm::AMQPMethod::Select(select)) => {
                 if self.transaction.is_some() {
@@ -66,7 +71,7 @@ impl<P: Platform> Channel<P> {
                     self.reply(AMQPClass::Confirm(confirm::AMQPMethod::SelectOk(confirm::SelectOk {})));
                 }
             }
-            AMQPClass::Tx(method) => self.tx_method(method).await?,
+            AMQPClass::Tx(method) => Box::pin(self.tx_method(method)).await?,
             _ => return Err(not_for_a_broker()),
         }
         Ok(Flow::Continue)
@@ -76,9 +81,9 @@ impl<P: Platform> Channel<P> {
         use basic::AMQPMethod as Basic;
         match method {
             Basic::Qos(qos) => self.qos(qos),
-            Basic::Consume(consume) => return self.consume(consume).await,
-            Basic::Cancel(cancel) => self.cancel(cancel).await,
-            Basic::Get(get) => return self.get(get).await,
+            Basic::Consume(consume) => return Box::pin(self.consume(consume)).await,
+            Basic::Cancel(cancel) => Box::pin(self.cancel(cancel)).await,
+            Basic::Get(get) => return Box::pin(self.get(get)).await,
             Basic::Ack(ack) => return self.ack(ack),
             Basic::Nack(nack) => return self.nack(nack),
             Basic::Reject(reject) => return self.reject(reject),

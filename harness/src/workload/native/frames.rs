@@ -4,6 +4,7 @@ use amq_protocol::{
     frame::{AMQPContentHeader, AMQPFrame, WriteContext, gen_frame, parse_frame},
     protocol::{AMQPClass, BasicProperties},
 };
+use warren::amqp::codec;
 
 /// A frame's head: type, channel, length.
 const HEAD_BYTES: usize = 7;
@@ -11,11 +12,15 @@ const HEAD_BYTES: usize = 7;
 const OVERHEAD_BYTES: usize = HEAD_BYTES + 1;
 /// What the handshake agrees on at most; bodies are cut to fit.
 pub const FRAME_BYTES_MAX: u32 = 131_072;
+const FRAME_METHOD: u8 = 1;
 const FRAME_BODY: u8 = 3;
 const FRAME_END: u8 = 0xCE;
 
 /// Appends `frame` to `bytes`.
 pub fn encode(frame: &AMQPFrame, bytes: &mut Vec<u8>) {
+    if let AMQPFrame::Method(channel, method) = frame {
+        return codec::put_method(bytes, *channel, method);
+    }
     let context = WriteContext::from(std::mem::take(bytes));
     let (written, _) = gen_frame(frame)(context).expect("a Vec takes any frame").into_inner();
     *bytes = written;
@@ -68,9 +73,16 @@ impl FrameReader {
         let length = u32::from_be_bytes([head[3], head[4], head[5], head[6]]) as usize;
         let Some(whole) = bytes.get(..length + OVERHEAD_BYTES) else { return Ok(None) };
         self.taken += whole.len();
-        if head[0] == FRAME_BODY && whole[whole.len() - 1] == FRAME_END {
+        if let [payload @ .., FRAME_END] = &whole[HEAD_BYTES..] {
             let channel = u16::from_be_bytes([head[1], head[2]]);
-            return Ok(Some(AMQPFrame::Body(channel, whole[HEAD_BYTES..whole.len() - 1].to_vec())));
+            if head[0] == FRAME_BODY {
+                return Ok(Some(AMQPFrame::Body(channel, payload.to_vec())));
+            }
+            if head[0] == FRAME_METHOD
+                && let Ok(method) = codec::decode_method(payload)
+            {
+                return Ok(Some(AMQPFrame::Method(channel, method)));
+            }
         }
         match parse_frame(whole) {
             Ok((_, frame)) => Ok(Some(frame)),

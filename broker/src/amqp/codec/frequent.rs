@@ -1,0 +1,149 @@
+//! The three methods that each message costs: `basic.publish`, `basic.deliver` and `basic.ack`.
+//!
+//! `amq-protocol` allocates the name of every flag that it reads or writes, so these are handled here. The bytes are
+//! the same as its own, and whatever is not plainly one of the three is left to it.
+
+use amq_protocol::{
+    protocol::{
+        AMQPClass,
+        basic::{AMQPMethod, Ack, Deliver, Publish},
+    },
+    types::ShortString,
+};
+use bytes::Buf;
+
+/// Class and method.
+const PUBLISH: [u8; 4] = [0, 60, 0, 40];
+const DELIVER: [u8; 4] = [0, 60, 0, 60];
+const ACK: [u8; 4] = [0, 60, 0, 80];
+
+/// The method, if `payload` is one of the three and nothing more.
+pub(super) fn read(payload: &[u8]) -> Option<AMQPClass> {
+    let (&id, mut fields) = payload.split_first_chunk()?;
+    let rest = &mut fields;
+    let method = match id {
+        PUBLISH => {
+            let _reserved = rest.try_get_u16().ok()?;
+            let (exchange, routing_key, flags) = (read_string(rest)?, read_string(rest)?, rest.try_get_u8().ok()?);
+            AMQPMethod::Publish(Publish { exchange, routing_key, mandatory: flags & 1 != 0, immediate: flags & 2 != 0 })
+        }
+        DELIVER => AMQPMethod::Deliver(Deliver {
+            consumer_tag: read_string(rest)?,
+            delivery_tag: rest.try_get_u64().ok()?,
+            redelivered: rest.try_get_u8().ok()? & 1 != 0,
+            exchange: read_string(rest)?,
+            routing_key: read_string(rest)?,
+        }),
+        ACK => {
+            AMQPMethod::Ack(Ack { delivery_tag: rest.try_get_u64().ok()?, multiple: rest.try_get_u8().ok()? & 1 != 0 })
+        }
+        _ => return None,
+    };
+    rest.is_empty().then_some(AMQPClass::Basic(method))
+}
+
+fn read_string(rest: &mut &[u8]) -> Option<ShortString> {
+    let length = rest.try_get_u8().ok()?;
+    let text = rest.split_off(..usize::from(length))?;
+    str::from_utf8(text).ok().map(ShortString::from)
+}
+
+/// Appends `method`, if it is one of the three; whether it did.
+pub(super) fn write(out: &mut Vec<u8>, method: &AMQPClass) -> bool {
+    match method {
+        AMQPClass::Basic(AMQPMethod::Publish(Publish { exchange, routing_key, mandatory, immediate })) => {
+            out.extend_from_slice(&PUBLISH);
+            out.extend_from_slice(&[0, 0]);
+            write_string(out, exchange);
+            write_string(out, routing_key);
+            out.push(u8::from(*mandatory) | u8::from(*immediate) << 1);
+        }
+        AMQPClass::Basic(AMQPMethod::Deliver(Deliver {
+            consumer_tag,
+            delivery_tag,
+            redelivered,
+            exchange,
+            routing_key,
+        })) => {
+            out.extend_from_slice(&DELIVER);
+            write_string(out, consumer_tag);
+            out.extend_from_slice(&delivery_tag.to_be_bytes());
+            out.push(u8::from(*redelivered));
+            write_string(out, exchange);
+            write_string(out, routing_key);
+        }
+        AMQPClass::Basic(AMQPMethod::Ack(Ack { delivery_tag, multiple })) => {
+            out.extend_from_slice(&ACK);
+            out.extend_from_slice(&delivery_tag.to_be_bytes());
+            out.push(u8::from(*multiple));
+        }
+        _ => return false,
+    }
+    true
+}
+
+fn write_string(out: &mut Vec<u8>, text: &ShortString) {
+    out.push(u8::try_from(text.as_str().len()).expect("a short string has 255 bytes at most"));
+    out.extend_from_slice(text.as_str().as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use amq_protocol::{
+        frame::WriteContext,
+        protocol::{gen_class, parse_class},
+    };
+    use proptest::{prelude::*, sample::Index};
+
+    use super::*;
+    use crate::amqp::codec::written;
+
+    fn method() -> impl Strategy<Value = AMQPClass> {
+        let text = || prop_oneof!["(?s).{0,20}", "[a\0]{254,255}"].prop_map(ShortString::from);
+        (0..3, [text(), text(), text()], any::<(u64, bool, bool)>()).prop_map(
+            |(kind, [consumer_tag, exchange, routing_key], (delivery_tag, flag, immediate))| {
+                AMQPClass::Basic(match kind {
+                    0 => AMQPMethod::Publish(Publish { exchange, routing_key, mandatory: flag, immediate }),
+                    1 => AMQPMethod::Deliver(Deliver {
+                        consumer_tag,
+                        delivery_tag,
+                        redelivered: flag,
+                        exchange,
+                        routing_key,
+                    }),
+                    _ => AMQPMethod::Ack(Ack { delivery_tag, multiple: flag }),
+                })
+            },
+        )
+    }
+
+    fn by_the_library(method: &AMQPClass) -> Vec<u8> {
+        written(gen_class(method)(WriteContext::from(Vec::new())))
+    }
+
+    proptest! {
+        #[test]
+        fn the_bytes_are_those_of_the_library(method in method()) {
+            let mut bytes = Vec::new();
+            prop_assert!(write(&mut bytes, &method));
+            prop_assert_eq!(&bytes, &by_the_library(&method));
+            prop_assert_eq!(read(&bytes), Some(method));
+        }
+
+        #[test]
+        fn damaged_bytes_are_read_as_the_library_reads_them(
+            method in method(),
+            (at, byte, damage) in (any::<Index>(), any::<u8>(), 0..3),
+        ) {
+            let mut bytes = by_the_library(&method);
+            let at = 4 + at.index(bytes.len() - 4);
+            match damage {
+                0 => bytes[at] = byte,
+                1 => bytes.insert(at, byte),
+                _ => bytes.truncate(at),
+            }
+            let theirs = parse_class(&bytes[..]).ok().filter(|(rest, _)| rest.is_empty()).map(|(_, method)| method);
+            prop_assert_eq!(read(&bytes), theirs);
+        }
+    }
+}
