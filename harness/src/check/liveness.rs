@@ -510,7 +510,7 @@ impl Watch<'_, '_> {
 fn all_there(ledger: &Ledger<'_>, healed: Position) -> u64 {
     let mut down: BTreeSet<NodeId> = BTreeSet::new();
     let mut last = healed;
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.outside_events() {
         match event.kind {
             EventKind::NodeDown { node, .. } if at < healed => drop(down.insert(node)),
             EventKind::NodeUp { node } if down.remove(&node) => last = last.max(at),

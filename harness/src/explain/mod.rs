@@ -14,6 +14,7 @@ use std::{
     cell::OnceCell,
     collections::{BTreeMap, BTreeSet},
     fmt,
+    rc::Rc,
 };
 
 use ferret_reports::WitnessEvent;
@@ -36,7 +37,7 @@ type Received = BTreeMap<(GroupId, u64), BTreeSet<(ClientId, u64)>>;
 /// Tells events of one history.
 pub struct Narrator<'h> {
     pub(crate) ledger: Ledger<'h>,
-    pairs: OnceCell<BTreeMap<ChannelId, Paired>>,
+    pairs: OnceCell<Rc<BTreeMap<ChannelId, Paired>>>,
     received: OnceCell<Received>,
 }
 

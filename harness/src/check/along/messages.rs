@@ -3,7 +3,10 @@
 //! A message goes as a whole, with what clients and what nodes said of it. Only a receipt shows which number it had in
 //! a queue, so one that nobody has received stays; and so does a dead letter.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
 
 use warren::platform::{GroupId, NodeId, Observation};
 
@@ -71,7 +74,7 @@ pub(super) fn forget(
             }
         }
     }
-    for (channel, pair) in &pairs {
+    for (channel, pair) in pairs.iter() {
         for (tag, given) in &pair.sent {
             if forgotten.has_number(given.group, given.message) {
                 forgotten.tags.entry(*channel).or_default().insert(*tag..tag + 1);
@@ -145,7 +148,7 @@ fn number_named(observation: &Observation) -> Option<Number> {
 
 /// What became of the messages that queues gave to channels.
 struct Holders {
-    ends: BTreeMap<Given, Option<End>>,
+    ends: Rc<BTreeMap<Given, Option<End>>>,
     /// Under which tag each was sent.
     sent: BTreeMap<Given, (ChannelId, u64)>,
     /// Whether the client's last word on a tag was to settle it for good; without acks it is, once it has arrived.

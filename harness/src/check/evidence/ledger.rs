@@ -16,13 +16,14 @@ use crate::{
     check::evidence::{
         calm::Calm,
         letters,
+        memo::Memo,
         tape::Tape,
         topology::Topology,
         unseen::{self, Decliner},
     },
     history::{
-        ChannelId, ClientId, Delivery, EventKind, ExchangeId, History, MessageId, Nanos, NodeDown, PublishOutcome,
-        QueueId, Victim,
+        ChannelId, ClientId, Delivery, Event, EventKind, ExchangeId, History, MessageId, Nanos, NodeDown,
+        PublishOutcome, QueueId, Victim,
     },
 };
 
@@ -206,6 +207,9 @@ pub(crate) struct Ledger<'h> {
     founders: Vec<NodeId>,
     /// Each time that one of them lost its disk while all others still lacked theirs. They may begin a new cluster.
     pub(crate) founders_lost: Vec<Position>,
+    /// Positions of the events that are no observations: one in seven of a busy run's.
+    outside: Vec<Position>,
+    pub(super) memo: Memo,
     tape: OnceCell<Tape<'h>>,
     calm: OnceCell<Calm>,
     declined: OnceCell<BTreeMap<usize, Decliner>>,
@@ -240,6 +244,8 @@ impl<'h> Ledger<'h> {
             majority_lost: None,
             founders: history.nodes.clone(),
             founders_lost: Vec::new(),
+            outside: Vec::new(),
+            memo: Memo::default(),
             tape: OnceCell::new(),
             calm: OnceCell::new(),
             declined: OnceCell::new(),
@@ -258,8 +264,10 @@ impl<'h> Ledger<'h> {
                     let publish = Attempt { exchange, mandatory, ..Attempt::new(at, message, queue, channel) };
                     ledger.publish(publish);
                 }
+                EventKind::Observed { .. } => continue,
                 _ => {}
             }
+            ledger.outside.push(at);
         }
         let mut pass = Pass::default();
         for (at, event) in history.events.iter().enumerate() {
@@ -534,6 +542,11 @@ impl<'h> Ledger<'h> {
         })
     }
 
+    /// All events but observations, with their positions: what clients, faults and the run itself did.
+    pub(crate) fn outside_events(&self) -> impl Iterator<Item = (Position, &'h Event)> {
+        self.outside.iter().map(|&at| (at, &self.history.events[at]))
+    }
+
     /// The cluster's members at the end.
     pub(crate) fn cluster(&self) -> BTreeSet<NodeId> {
         match self.members.get(&GroupId::META) {
@@ -546,7 +559,7 @@ impl<'h> Ledger<'h> {
     pub(crate) fn running(&self) -> BTreeMap<NodeId, Option<Position>> {
         let mut running: BTreeMap<NodeId, Option<Position>> =
             self.history.nodes.iter().map(|&node| (node, Some(0))).collect();
-        for (at, event) in self.history.events.iter().enumerate() {
+        for (at, event) in self.outside_events() {
             match event.kind {
                 EventKind::NodeUp { node } => running.insert(node, Some(at)),
                 EventKind::NodeDown { node, .. } => running.insert(node, None),

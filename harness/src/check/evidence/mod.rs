@@ -3,6 +3,7 @@
 pub(crate) mod calm;
 pub(crate) mod ledger;
 pub(crate) mod letters;
+mod memo;
 pub(crate) mod pairing;
 pub(crate) mod parties;
 pub(crate) mod priorities;

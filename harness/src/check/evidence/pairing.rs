@@ -4,7 +4,7 @@
 //! The node tells where each channel's client connected from, and a client has one channel at a time: its channel is
 //! the latest that it opened on that node.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, rc::Rc};
 
 use warren::platform::{GroupId, NodeId, Observation};
 
@@ -22,6 +22,7 @@ pub(crate) struct Given {
 }
 
 /// A client's channel as its node knows it.
+#[derive(Clone)]
 pub(crate) struct Paired {
     pub(crate) node: NodeId,
     pub(crate) number: u64,
@@ -33,6 +34,7 @@ pub(crate) struct Paired {
 }
 
 /// A delivery tag that names two deliveries of one channel.
+#[derive(Clone)]
 pub(crate) struct Reused {
     pub(crate) tag: u64,
     pub(crate) first: Given,
@@ -41,9 +43,11 @@ pub(crate) struct Reused {
 }
 
 /// The client channels whose node told of them, and whose tags name one delivery each.
-pub(crate) fn pair(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
+pub(crate) fn pair(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
     let mut pairs = pair_all(ledger);
-    pairs.retain(|_, paired| paired.reused.is_none());
+    if pairs.values().any(|paired| paired.reused.is_some()) {
+        Rc::make_mut(&mut pairs).retain(|_, paired| paired.reused.is_none());
+    }
     pairs
 }
 
@@ -59,7 +63,11 @@ pub(crate) fn at(
 }
 
 /// The same as [`pair`], with those that have used a tag twice.
-pub(crate) fn pair_all(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
+pub(crate) fn pair_all(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
+    ledger.once(find_pairs)
+}
+
+fn find_pairs(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
     let mut told: Vec<Paired> = Vec::new();
     // By the node's number for it, in the node's present life; and the latest of each client.
     let mut numbered: BTreeMap<(NodeId, u64), usize> = BTreeMap::new();

@@ -24,7 +24,7 @@ impl Priorities {
         }
         let consuming: BTreeSet<ChannelId> = ledger.subscriptions.iter().map(|taker| taker.channel).collect();
         let mut known = BTreeMap::new();
-        for (channel, paired) in pair(ledger).into_iter().filter(|(channel, _)| consuming.contains(channel)) {
+        for (&channel, paired) in pair(ledger).iter().filter(|(channel, _)| consuming.contains(channel)) {
             let priority = asked.get(&channel).copied().unwrap_or(0);
             known.entry((paired.node, paired.number)).or_insert(Some(priority)).take_if(|other| *other != priority);
         }

@@ -51,7 +51,7 @@ type Spell = (ChannelId, Position, Option<Position>);
 fn spells(ledger: &Ledger<'_>) -> Vec<Spell> {
     let mut blocked: BTreeMap<ChannelId, Position> = BTreeMap::new();
     let mut spells: Vec<Spell> = Vec::new();
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.outside_events() {
         match &event.kind {
             EventKind::Blocked { channel } => {
                 blocked.entry(*channel).or_insert(at);

@@ -37,8 +37,8 @@ impl Kept {
     pub(crate) fn of(ledger: &Ledger<'_>) -> Self {
         let (words, without_acks) = words(ledger);
         let mut settled: BTreeMap<(ChannelId, u64), u64> = BTreeMap::new();
-        for (channel, words) in words {
-            settled.extend(words.into_iter().map(|word| ((channel, word.tag), ledger.time(word.at).0)));
+        for (&channel, words) in words.iter() {
+            settled.extend(words.iter().map(|word| ((channel, word.tag), ledger.time(word.at).0)));
         }
         let mut kept: BTreeMap<ChannelId, Vec<(Position, u64, u64)>> = BTreeMap::new();
         for sighting in ledger.sightings.iter().filter(|sighting| !without_acks.contains(&sighting.channel)) {
@@ -125,7 +125,7 @@ fn stalls(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
             stalls.entry(channel).or_default().push((from, to));
         }
     };
-    for event in &ledger.history.events {
+    for (_, event) in ledger.outside_events() {
         match event.kind {
             EventKind::Subscribe { channel, .. } | EventKind::Cancel { channel, .. } => {
                 unanswered.entry(channel).or_insert((event.at.0, 0)).1 += 1;

@@ -80,7 +80,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     // Whoever was asked to hold back has to wait. That it is not for ever is looked after elsewhere.
     let mut blocked = BTreeSet::new();
     let mut unblocked: BTreeMap<ChannelId, u64> = BTreeMap::new();
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.outside_events() {
         let (id, reason) = match &event.kind {
             EventKind::ChannelLost { channel, reason } => (channel, reason),
             EventKind::Blocked { channel } => {

@@ -55,15 +55,15 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
     for sighting in &ledger.sightings {
         received.entry(sighting.channel).or_default().insert(sighting.delivery.tag);
     }
-    let sharing: BTreeSet<ChannelId> = (ledger.history.events.iter())
-        .filter_map(|event| match event.kind {
+    let sharing: BTreeSet<ChannelId> = (ledger.outside_events())
+        .filter_map(|(_, event)| match event.kind {
             EventKind::SharedPrefetch { channel, .. } => Some(channel),
             _ => None,
         })
         .collect();
     let mut checked = 0;
-    for (channel, paired) in pairing::pair(ledger) {
-        let until = end_of(ledger, channel, &paired);
+    for (&channel, paired) in pairing::pair(ledger).iter() {
+        let until = end_of(ledger, channel, paired);
         let mine = gifts.get(&(paired.node, paired.number)).map_or(&[][..], Vec::as_slice);
         let from = mine.partition_point(|gift| gift.at < paired.opened);
         let to = mine.partition_point(|gift| gift.at < until);
@@ -73,8 +73,8 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
             snapshots.get(&(paired.node, gift.given.group)).is_none_or(|at| *at < paired.opened)
                 && !(sharing.contains(&channel) && later.given.message < gift.given.message)
         };
-        let witness = never_sent(ledger, channel, &paired, mine, (&ends, &comebacks), (until, patience), ordered)
-            .or_else(|| never_arrived(ledger, channel, &paired, received.get(&channel)?));
+        let witness = never_sent(ledger, channel, paired, mine, (&ends, &comebacks), (until, patience), ordered)
+            .or_else(|| never_arrived(ledger, channel, paired, received.get(&channel)?));
         if witness.is_some() {
             return (checked, witness);
         }
@@ -178,7 +178,7 @@ type Comebacks = BTreeMap<NodeId, Vec<u64>>;
 fn comebacks(ledger: &Ledger<'_>) -> Comebacks {
     let mut down: BTreeSet<NodeId> = BTreeSet::new();
     let mut comebacks = Comebacks::new();
-    for event in &ledger.history.events {
+    for (_, event) in ledger.outside_events() {
         match event.kind {
             EventKind::NodeDown { node, .. } => drop(down.insert(node)),
             EventKind::NodeUp { node } if down.remove(&node) => comebacks.entry(node).or_default().push(event.at.0),

@@ -47,7 +47,7 @@ pub(crate) fn forgotten_acks(
     }
     let own_ends = own_ends(ledger);
     let mut checked = 0;
-    for (channel, paired) in pairing::pair(ledger) {
+    for (&channel, paired) in pairing::pair(ledger).iter() {
         let (Some(closed), Some(words)) = (closed.get(&channel), words.get(&channel)) else { continue };
         let mut heard: BTreeMap<GroupId, LogIndex> = BTreeMap::new();
         for word in words.iter().filter(|word| word.final_word && word.at < *closed) {

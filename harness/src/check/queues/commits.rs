@@ -16,7 +16,7 @@ use crate::{
 
 /// How many commits were looked at, and the first that was answered while its client still held the message.
 pub(crate) fn committed_early(ledger: &Ledger<'_>, ends: &BTreeMap<Given, Option<End>>) -> (u64, Option<Witness>) {
-    let commits = ledger.history.events.iter().enumerate().filter_map(|(at, event)| match event.kind {
+    let commits = ledger.outside_events().filter_map(|(at, event)| match event.kind {
         EventKind::SettleCommitted { channel, tag } => Some((at, channel, tag)),
         _ => None,
     });

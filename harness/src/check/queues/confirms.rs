@@ -41,7 +41,7 @@ pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
 fn outcomes(ledger: &Ledger<'_>) -> Option<Witness> {
     let mut open = BTreeMap::new();
     let mut answered = BTreeMap::new();
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.outside_events() {
         let (sentence, events) = match &event.kind {
             EventKind::Publish { message, .. } => {
                 open.insert(*message, at);

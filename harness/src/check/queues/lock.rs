@@ -230,6 +230,9 @@ pub(crate) fn overlap(history: &History) -> Overlap {
     let mut beliefs: BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)> = BTreeMap::new();
     let mut shared: BTreeMap<QueueId, Nanos> = BTreeMap::new();
     let mut overlap = Overlap::default();
+    if locks.is_empty() {
+        return overlap;
+    }
     for event in &history.events {
         match &event.kind {
             EventKind::Deliver { channel, queue, delivery }

@@ -29,14 +29,14 @@ use crate::{
 
 /// A message goes nowhere after its settle has committed.
 pub(crate) fn no_ack_resurrection(ledger: &Ledger<'_>) -> Judgement {
-    let found = Found::new(ledger);
+    let found = ledger.once(Found::new);
     found.judge(ledger, found.settled, "settled messages", found.resurrected.as_ref(), None)
 }
 
 /// No message is given to a second owner before the first is done with it, and no client is sent what its channel was
 /// not given.
 pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
-    let found = Found::new(ledger);
+    let found = ledger.once(Found::new);
     let overlaps = overlaps(ledger) + ledger.history.forgotten.allowed.overlaps;
     let remark =
         (overlaps > 0).then(|| format!("{overlaps} times a client had a message that another still held: allowed"));
@@ -45,7 +45,7 @@ pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
 
 /// The queue counts each requeue, and each count is delivered once.
 pub(crate) fn counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>, Option<String>) {
-    let found = Found::new(ledger);
+    let found = ledger.once(Found::new);
     let told = found.miscounted.as_ref().map(|told| told.witness());
     (found.assigned, told, ledger.tape().broken(ledger))
 }
@@ -309,7 +309,7 @@ pub(crate) fn overlaps(ledger: &Ledger<'_>) -> u64 {
     let mut holders: BTreeMap<u32, u64> = BTreeMap::new();
     let mut overlaps = 0;
     let mut next = 0;
-    for event in &ledger.history.events {
+    for (_, event) in ledger.outside_events() {
         let settled = match event.kind {
             EventKind::Deliver { channel, queue, delivery }
             | EventKind::GetReply { channel, queue, delivery: Some(delivery) } => {

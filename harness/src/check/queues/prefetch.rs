@@ -29,7 +29,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
     let mut cancelled: BTreeMap<(ChannelId, QueueId), Position> = BTreeMap::new();
     let mut checked = 0;
     let mut next = 0;
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.outside_events() {
         match event.kind {
             EventKind::SharedPrefetch { channel, prefetch } => {
                 let highest = shared.entry(channel).or_insert(0);

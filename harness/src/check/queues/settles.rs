@@ -12,7 +12,10 @@
 //! Left out: channels that take without acks, and channels whose node does not tell which of its own they are (see
 //! `pairing`).
 
-use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    rc::Rc,
+};
 
 use warren::{
     platform::{GroupId, NodeId, Observation},
@@ -59,28 +62,28 @@ pub(crate) struct Word {
 
 pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
     let ends = ends(ledger);
-    let (mut words, takes_without_acks) = words(ledger);
+    let (words, takes_without_acks) = words(ledger);
     let (mut checked, forgotten) = forgotten_acks(ledger, &words, &ends);
     let (commits, early) = committed_early(ledger, &ends);
     checked += commits;
     if let Some(witness) = forgotten.or(early) {
         return Judgement::violated(checked, UNIT, witness);
     }
-    for (channel, paired) in pairing::pair_all(ledger) {
+    for (&channel, paired) in pairing::pair_all(ledger).iter() {
         if let Some(reused) = &paired.reused {
             return Judgement::violated(checked, UNIT, ambiguous(ledger, channel, paired.node, reused));
         }
-        if let Some(witness) = used_long_before(ledger, channel, &paired) {
+        if let Some(witness) = used_long_before(ledger, channel, paired) {
             return Judgement::violated(checked, UNIT, witness);
         }
-        let words = words.remove(&channel).unwrap_or_default();
-        let witness = lost(ledger, channel, &paired, &words, &ends, &mut checked).or_else(|| {
+        let words = words.get(&channel).map_or(&[][..], Vec::as_slice);
+        let witness = lost(ledger, channel, paired, words, &ends, &mut checked).or_else(|| {
             let silent = takes_without_acks.contains(&channel);
-            if silent { None } else { unasked(ledger, channel, &paired, &words, &ends, &mut checked) }
+            if silent { None } else { unasked(ledger, channel, paired, words, &ends, &mut checked) }
         });
         let witness = witness
-            .or_else(|| taken_from_the_living(ledger, channel, &paired, &words, &ends))
-            .or_else(|| put_back_after_goodbye(ledger, channel, &paired, &words, &ends, &mut checked));
+            .or_else(|| taken_from_the_living(ledger, channel, paired, words, &ends))
+            .or_else(|| put_back_after_goodbye(ledger, channel, paired, words, &ends, &mut checked));
         if let Some(witness) = witness {
             return Judgement::violated(checked, UNIT, witness);
         }
@@ -128,7 +131,11 @@ fn used_long_before(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) ->
 }
 
 /// Every attempt that was given away: `None` if it is held to the end.
-pub(crate) fn ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
+pub(crate) fn ends(ledger: &Ledger<'_>) -> Rc<BTreeMap<Given, Option<End>>> {
+    ledger.once(find_ends)
+}
+
+fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
     let mut ends = BTreeMap::new();
     for (&group, tape) in &ledger.tape().queues {
         let mut held: BTreeMap<u64, (u32, (NodeId, u64))> = BTreeMap::new();
@@ -176,10 +183,17 @@ pub(crate) fn ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
 }
 
 /// What each channel's client settled, in order, and the channels that take without acks.
-pub(crate) fn words(ledger: &Ledger<'_>) -> (BTreeMap<ChannelId, Vec<Word>>, BTreeSet<ChannelId>) {
+pub(crate) fn words(ledger: &Ledger<'_>) -> (Rc<BTreeMap<ChannelId, Vec<Word>>>, BTreeSet<ChannelId>) {
+    let subscribed = ledger.subscriptions.iter().filter(|subscription| subscription.no_ack);
+    let asked = ledger.gets.iter().filter(|get| get.no_ack);
+    let without = subscribed.map(|subscription| subscription.channel).chain(asked.map(|get| get.channel));
+    (ledger.once(find_words), without.collect())
+}
+
+fn find_words(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<Word>> {
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, u64>> = BTreeMap::new();
     let mut words: BTreeMap<ChannelId, Vec<Word>> = BTreeMap::new();
-    for (at, event) in ledger.history.events.iter().enumerate() {
+    for (at, event) in ledger.outside_events() {
         match event.kind {
             EventKind::Deliver { channel, delivery, .. }
             | EventKind::GetReply { channel, delivery: Some(delivery), .. } => {
@@ -194,10 +208,7 @@ pub(crate) fn words(ledger: &Ledger<'_>) -> (BTreeMap<ChannelId, Vec<Word>>, BTr
             _ => {}
         }
     }
-    let subscribed = ledger.subscriptions.iter().filter(|subscription| subscription.no_ack);
-    let asked = ledger.gets.iter().filter(|get| get.no_ack);
-    let without = subscribed.map(|subscription| subscription.channel).chain(asked.map(|get| get.channel));
-    (words, without.collect())
+    words
 }
 
 /// A settle without effect, although a later one of the same channel on the same queue had its own.

@@ -112,14 +112,14 @@ fn goodbye(ledger: &Ledger<'_>, channel: ChannelId) -> Option<(ClientId, Positio
 /// How many settles had to take effect within `patience` (virtual nanoseconds), and the first that did not.
 pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness>) {
     let ends = ends(ledger);
-    let (mut all, _) = words(ledger);
+    let (all, _) = words(ledger);
     let endings = LazyCell::new(|| endings(ledger));
     let ahead = LazyCell::new(|| ahead(ledger));
     let mut checked = 0;
-    for (channel, paired) in pairing::pair(ledger) {
+    for (&channel, paired) in pairing::pair(ledger).iter() {
         let lost = ledger.channels.get(&channel).and_then(|channel| channel.lost);
         let until = lost.map_or(ledger.end(), |at| ledger.time(at)).0;
-        for word in all.remove(&channel).unwrap_or_default() {
+        for word in all.get(&channel).into_iter().flatten() {
             let due = ledger.calm().due(ledger.time(word.at).0, patience);
             let Some(given) = paired.sent.get(&word.tag).filter(|_| due < until) else { continue };
             let Some(end) = ends.get(given) else { continue };
