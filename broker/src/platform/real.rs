@@ -17,6 +17,7 @@ use std::{
     future::Future,
     io,
     path::Path,
+    pin::Pin,
     rc::Rc,
     sync::{Arc, OnceLock},
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -164,6 +165,8 @@ impl Platform for RealPlatform {
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle {
         tracing::trace!(task = name, "spawn");
+        // Tokio's machinery is compiled anew for each type of task.
+        let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
         tokio::task::spawn_local(task).abort_handle()
     }
 

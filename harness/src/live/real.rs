@@ -7,6 +7,7 @@ use std::{
     future::Future,
     io::{self, Write},
     path::Path,
+    pin::Pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -23,6 +24,8 @@ pub async fn sleep(duration: Duration) {
 
 /// Runs a task beside the caller's, on the same thread.
 pub fn spawn(task: impl Future<Output = ()> + 'static) -> AbortHandle {
+    // Tokio's machinery is compiled anew for each type of task.
+    let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
     tokio::task::spawn_local(task).abort_handle()
 }
 

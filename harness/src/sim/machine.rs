@@ -351,10 +351,13 @@ impl Machine {
         *self.process.borrow_mut() = Some(Rc::clone(&process));
         let platform = SimPlatform::new(Rc::clone(&process), SimDisk(Rc::clone(&self.disk)));
         let machine = Rc::clone(self);
-        process.spawn("main", async move {
-            (machine.boot)(platform).await;
-            machine.exit();
-        });
+        process.spawn(
+            "main",
+            Box::pin(async move {
+                (machine.boot)(platform).await;
+                machine.exit();
+            }),
+        );
     }
 
     /// The process has come to its end by itself.

@@ -119,7 +119,7 @@ impl Platform for SimPlatform {
     }
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> AbortHandle {
-        self.process.spawn(name, task)
+        self.process.spawn(name, Box::pin(task))
     }
 
     fn observe(&self, observation: Observation) {

@@ -209,5 +209,7 @@ async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send
 /// Runs `call` also if nobody waits for it.
 #[expect(clippy::disallowed_methods, reason = "the real disk blocks; the node's own thread must not")]
 fn on_pool<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    // Tokio's machinery is compiled anew for each type of call.
+    let call: Box<dyn FnOnce() -> T + Send> = Box::new(call);
     tokio::task::spawn_blocking(call)
 }

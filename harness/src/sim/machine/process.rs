@@ -66,7 +66,7 @@ impl Process {
     pub(in crate::sim) fn spawn(
         self: &Rc<Self>,
         name: &'static str,
-        future: impl Future<Output = ()> + 'static,
+        future: LocalBoxFuture<'static, ()>,
     ) -> AbortHandle {
         if !self.alive.get() {
             return self.machine.spare.get().expect("the kernel runs before the process").clone();
@@ -74,7 +74,7 @@ impl Process {
         let number = self.tasks_spawned.get();
         self.tasks_spawned.set(number + 1);
         let task = Rc::new(Task {
-            future: RefCell::new(Some(Box::pin(future))),
+            future: RefCell::new(Some(future)),
             abort: OnceCell::new(),
             waker: RefCell::default(),
             turn: Rc::default(),
