@@ -1,4 +1,6 @@
 //! Frames to bytes and back, for the native client.
+//!
+//! Methods go through Warren's codec, which is quicker for the frequent ones and is tested against `amq-protocol`.
 
 use amq_protocol::{
     frame::{AMQPContentHeader, AMQPFrame, WriteContext, gen_frame, parse_frame},
