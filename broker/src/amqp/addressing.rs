@@ -160,7 +160,7 @@ mod tests {
             table.insert((*name).into(), value.clone());
         }
         let properties = codec::encode_properties(&BasicProperties::default().with_headers(table));
-        Content { properties, user_id: None, body: Bytes::new() }
+        Content { properties, user_id: None, body: Bytes::new(), charge: None }
     }
 
     fn list(names: &[&str]) -> AMQPValue {

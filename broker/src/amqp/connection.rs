@@ -21,6 +21,7 @@ use super::{
     Server,
     access::Door,
     blockade::Blockade,
+    budget::Charge,
     channel::{self, Channel},
     codec::Frame,
     content::{Assembly, Request},
@@ -242,6 +243,8 @@ struct Slot {
     inbox: Rc<Inbox>,
     task: AbortHandle,
     assembly: Assembly,
+    /// The memory of the message that is being assembled.
+    unfinished: Option<Charge>,
 }
 
 /// How a connection ends.
@@ -259,6 +262,8 @@ enum Next {
     Read,
     /// First wait until this channel's inbox has room.
     WaitFor(Rc<Inbox>),
+    /// First wait until the node has memory for more messages, and this inbox has room.
+    WaitForMemory(Rc<Inbox>),
     /// The client has renewed the secret that it logged in with. A password does not expire, so nothing changes.
     SecretUpdated,
     /// The client has closed the connection.
@@ -357,7 +362,16 @@ impl<P: Platform> Connection<P> {
                     self.outgoing.method(0, &AMQPClass::Connection(ok));
                 }
                 Ok(Next::Closed) => return End::ByClient,
-                Ok(Next::WaitFor(inbox)) => {
+                Ok(ref next @ (Next::WaitFor(ref inbox) | Next::WaitForMemory(ref inbox))) => {
+                    while matches!(next, Next::WaitForMemory(_)) && self.server.waiting.is_exceeded() {
+                        tokio::select! {
+                            biased;
+                            ending = endings.recv() => if let Some(end) = ended(ending) {
+                                return end;
+                            },
+                            () = self.server.waiting.room() => {}
+                        }
+                    }
                     while !inbox.has_room() {
                         tokio::select! {
                             biased;
@@ -439,8 +453,37 @@ impl<P: Platform> Connection<P> {
             Some(_) => {}
         }
         let slot = self.channels.get_mut(&number).ok_or_else(|| not_open(number))?;
-        if let Some(request) = feed(&mut slot.assembly)? {
+        let request = feed(&mut slot.assembly)?;
+        let (unfinished, received) = (&self.server.unfinished, slot.assembly.received());
+        slot.unfinished = None;
+        slot.unfinished = (received > 0).then(|| unfinished.charge(received));
+        // Each connection may hold one frame beyond the limit, so other clients cannot lock out small messages.
+        if received > 0 && unfinished.is_exceeded() {
+            let held: usize = self.channels.values().map(|slot| slot.assembly.received()).sum();
+            if held <= self.server.config.frame_max as usize {
+                return Ok(Next::Read);
+            }
+            let text = format!(
+                "unfinished messages and open transactions exceed this node's limit of {} bytes: send fewer large \
+                 messages at once, or raise --memory",
+                unfinished.limit()
+            );
+            for slot in self.channels.values_mut() {
+                (slot.assembly, slot.unfinished) = (Assembly::Idle, None);
+            }
+            return Err(AmqpError::new(ReplyCode::ResourceError, text));
+        }
+        if let Some(mut request) = request {
+            let weight = request.weight();
+            let mut is_short = false;
+            if let Request::Publish(_, content) = &mut request {
+                content.charge = Some(self.server.waiting.charge(weight));
+                is_short = self.server.waiting.is_exceeded();
+            }
             slot.inbox.push(self.server.cluster.next_barrier(), request);
+            if is_short {
+                return Ok(Next::WaitForMemory(Rc::clone(&slot.inbox)));
+            }
         }
         if slot.inbox.has_room() { Ok(Next::Read) } else { Ok(Next::WaitFor(Rc::clone(&slot.inbox))) }
     }
@@ -495,7 +538,7 @@ impl<P: Platform> Connection<P> {
             status: Rc::clone(&status),
         });
         let task = cluster.platform().spawn("amqp-channel", channel.run());
-        self.channels.insert(number, Slot { id, state, inbox, task, assembly: Assembly::default() });
+        self.channels.insert(number, Slot { id, state, inbox, task, assembly: Assembly::default(), unfinished: None });
         let open_ok = channel_class::AMQPMethod::OpenOk(channel_class::OpenOk {});
         self.outgoing.method(number, &AMQPClass::Channel(open_ok));
         Ok(())

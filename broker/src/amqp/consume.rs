@@ -42,9 +42,6 @@ const STREAM_OFFSET_ARGUMENT: &str = "x-stream-offset";
 /// The queue that does not exist: who consumes from it gets the replies to what its channel publishes.
 pub(super) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
-/// It belongs to no virtual host, and no policy speaks of it.
-const NO_VHOST: &str = "";
-
 /// A consumer of the channel.
 pub(super) struct Consumer {
     pub(super) tag: String,
@@ -384,7 +381,7 @@ impl<P: Platform> Channel<P> {
         }
         let name = self.cluster().private_name(REPLIES);
         let spec = QueueSpec { durable: false, exclusive: true, auto_delete: true, ..QueueSpec::default() };
-        self.cluster().declare_private(&name, &spec, NO_VHOST, self.parts.connection);
+        self.cluster().declare_private(&name, &spec, &self.parts.vhost, self.parts.connection);
         Ok(name)
     }
 

@@ -7,6 +7,7 @@ use amq_protocol::protocol::{
 use bytes::{Bytes, BytesMut};
 
 use super::{
+    budget::Charge,
     codec::{BASIC_CLASS, ContentHeader},
     error::{AmqpError, ReplyCode},
 };
@@ -33,6 +34,8 @@ pub(super) struct Content {
     pub(super) properties: Bytes,
     pub(super) user_id: Option<String>,
     pub(super) body: Bytes,
+    /// Counts the message against a memory limit until it is submitted or dropped.
+    pub(super) charge: Option<Charge>,
 }
 
 impl Request {
@@ -63,6 +66,14 @@ pub(super) enum Assembly {
 }
 
 impl Assembly {
+    /// Bytes received of the unfinished message.
+    pub(super) fn received(&self) -> usize {
+        match self {
+            Self::Body { header, body, .. } => header.properties.len() + body.len(),
+            Self::Idle | Self::Header(_) | Self::Discarding { .. } => 0,
+        }
+    }
+
     /// # Errors
     /// 505 inside a message.
     pub(super) fn method(&mut self, method: AMQPClass) -> Result<Option<Request>, AmqpError> {
@@ -128,7 +139,7 @@ impl Assembly {
         let ContentHeader { properties, user_id, .. } = header;
         // A copy, so that a small message does not keep a whole read buffer alive.
         let properties = Bytes::copy_from_slice(&properties);
-        Some(Request::Publish(publish, Content { properties, user_id, body: body.freeze() }))
+        Some(Request::Publish(publish, Content { properties, user_id, body: body.freeze(), charge: None }))
     }
 }
 

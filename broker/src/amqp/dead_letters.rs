@@ -226,7 +226,8 @@ async fn targets<P: Platform>(
                 // Queues that the broker named for one client are in no metadata until they are bound.
                 let private = forwarded.routing_keys.iter().filter(|_| exchange.is_empty());
                 let private = private.filter_map(|key| Some((key.as_str(), cluster.private_group(key).flatten()?)));
-                let groups: BTreeMap<&str, GroupId> = found.chain(private).collect();
+                let groups: BTreeMap<&str, GroupId> =
+                    found.chain(private).filter(|(_, group)| !cluster.is_outside(*group, vhost)).collect();
                 let wanted = groups.iter().filter(|(name, _)| !forwarded.is_in_circles(split(name).1));
                 return (!groups.is_empty()).then(|| wanted.map(|(_, group)| *group).collect());
             }

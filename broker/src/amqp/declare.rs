@@ -146,6 +146,7 @@ impl<P: Platform> Channel<P> {
             return Ok(Counts { ready: 0, consumers: 0 });
         }
         if let Some(Some(group)) = self.cluster().private_group(name)
+            && !self.cluster().is_outside(group, &self.parts.vhost)
             && let Ok(counts) = self.counts(group).await
         {
             return Ok(counts);

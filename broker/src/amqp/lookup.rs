@@ -24,6 +24,7 @@ impl<P: Platform> Channel<P> {
         }
         if found.is_none()
             && let Some(Some(group)) = self.cluster().private_group(name)
+            && !self.cluster().is_outside(group, &self.parts.vhost)
         {
             let is_there = self.outcome(group, Operation::Count { channel: self.parts.id }).await.is_ok();
             return if is_there { Err(Refusal::locked(name).into()) } else { Ok(None) };
@@ -45,7 +46,9 @@ impl<P: Platform> Channel<P> {
     pub(super) fn local_queue(&self, name: &str) -> Option<QueueRecord> {
         let known = self.cluster().meta().queue(name).cloned();
         let found = known.or_else(|| self.cluster().private_queue(name));
-        found.filter(|queue| !self.deleted.contains(&queue.group))
+        found.filter(|queue| {
+            !self.deleted.contains(&queue.group) && !self.cluster().is_outside(queue.group, &self.parts.vhost)
+        })
     }
 
     /// The queue called `name`, where an empty name means the one declared last on this channel.

@@ -14,6 +14,7 @@ mod access;
 mod addressing;
 mod arguments;
 mod blockade;
+mod budget;
 mod certificate;
 mod channel;
 pub mod codec;
@@ -56,7 +57,7 @@ pub use certificate::CertificateName;
 pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
 
 pub(crate) use self::{access::GUEST_IS_LOCAL, tally::Counted};
-use self::{passwords::Passwords, tally::Tally};
+use self::{budget::Budget, passwords::Passwords, tally::Tally};
 use crate::{
     cluster::Cluster,
     platform::{Listener, Platform},
@@ -79,7 +80,12 @@ pub(crate) struct Server<P: Platform> {
     pub(crate) tally: Tally,
     /// Publishers wait, since messages take too much memory.
     short_of_memory: Cell<bool>,
-    /// How many of them have not logged in yet.
+    /// Unfinished bodies and open transactions. Only their clients can release this memory, so waiting for it could
+    /// deadlock: a client that exceeds the limit is refused.
+    unfinished: Rc<Budget>,
+    /// Complete messages that wait for their channel. Beyond the limit, publishing connections are not read.
+    waiting: Rc<Budget>,
+    /// How many clients have not logged in yet.
     greeting: Cell<usize>,
     /// The number of the latest consumer: unique within the node's session.
     last_consumer: Cell<u64>,
@@ -91,6 +97,9 @@ impl<P: Platform> Server<P> {
     pub(crate) fn new(cluster: Cluster<P>, config: AmqpConfig) -> Rc<Self> {
         let seats = Seats::new(config.connections_max);
         Rc::new(Self {
+            // One message of the largest size always fits.
+            unfinished: Budget::new(config.contents_max.saturating_add(config.message_size_max)),
+            waiting: Budget::new(config.contents_max),
             cluster,
             config,
             seats,

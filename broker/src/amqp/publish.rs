@@ -33,6 +33,10 @@ const BEHIND: &str = "a queue has not caught up with what was published to it";
 const LOW_ON_MEMORY: &str = "low on memory";
 const LOW_ON_DISK: &str = "low on disk";
 
+/// Estimated memory of a message in a transaction besides its content, and of each queue name kept with it.
+const GATHERED_BYTES: usize = 1024;
+const GATHERED_COPY_BYTES: usize = 128;
+
 /// A message that is accepted, with the queues that it goes to.
 #[derive(Debug)]
 pub(super) struct Routed {
@@ -69,15 +73,52 @@ impl<P: Platform> Channel<P> {
         }
         addressing.direct_replies(&mut content, self.replies.as_ref().map(|(queue, _)| queue.as_str()))?;
         self.wait_for_room().await;
-        let Some(groups) = self.route(publish, &addressing, barrier).await? else {
+        let Some(mut groups) = self.route(publish, &addressing, barrier).await? else {
             return Err(Refusal::no_exchange(&self.full_name(exchange)).into());
         };
-        let routed = Routed { content, addressing, groups };
+        groups.retain(|group| !self.cluster().is_outside(*group, &self.parts.vhost));
+        let mut routed = Routed { content, addressing, groups };
+        if self.transaction.is_some() {
+            self.charge_transaction(&mut routed)?;
+        } else {
+            self.reserve_disk(&routed).await;
+        }
         match &mut self.transaction {
             Some(transaction) => transaction.publish(publish, routed, &self.parts.server.cluster.meta()),
             None => self.submit_routed(publish, routed),
         }
         Ok(())
+    }
+
+    /// Counts a message against the memory limit of open transactions.
+    ///
+    /// # Errors
+    /// 406 beyond that limit.
+    fn charge_transaction(&self, Routed { content, groups, .. }: &mut Routed) -> Result<(), AmqpError> {
+        let budget = &self.parts.server.unfinished;
+        let bytes = content.properties.len() + content.body.len();
+        content.charge = Some(budget.charge(bytes + GATHERED_BYTES + groups.len() * GATHERED_COPY_BYTES));
+        if !budget.is_exceeded() {
+            return Ok(());
+        }
+        let text = format!(
+            "open transactions and unfinished messages exceed this node's limit of {} bytes: commit more often, or \
+             raise --memory",
+            budget.limit()
+        );
+        Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
+    }
+
+    /// Reserves disk space for every stored copy of the message. The publisher is blocked until there is enough.
+    pub(super) async fn reserve_disk(&mut self, Routed { content, groups, .. }: &Routed) {
+        let copies = groups.iter().filter(|group| !group.is_transient()).count() as u64;
+        let bytes = copies * (content.properties.len() + content.body.len()) as u64;
+        if !self.cluster().try_reserve_disk(bytes) {
+            let cluster = self.cluster().clone();
+            self.parts.blockade.stop(LOW_ON_DISK);
+            self.meanwhile(async move { cluster.reserve_disk(bytes).await }).await;
+            self.parts.blockade.go_on();
+        }
     }
 
     /// Hands the message to its queues, or back to its publisher.

@@ -120,6 +120,7 @@ impl<P: Platform> Channel<P> {
             self.wait_for_room().await;
             routed.groups.extend(queues.iter().filter_map(|name| Some(self.cluster().meta().queue(name)?.group)));
             routed.groups = self.living(&publish, routed.groups).await;
+            self.reserve_disk(&routed).await;
             self.submit_routed(&publish, routed);
         }
         let waits = !self.cluster().platform().sabotaged(Sabotage::CommitUnawaited);

@@ -88,6 +88,12 @@ impl<P: Platform> Cluster<P> {
         Some(Some(group))
     }
 
+    /// Whether the queue lives on this node and belongs to another virtual host than `vhost`. The name of a private
+    /// queue does not include its virtual host, so each lookup by such a name needs this check.
+    pub(crate) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
+        group.is_transient() && self.inner.transient.borrow().is_outside(group, vhost)
+    }
+
     /// Whether the queue lives on another node alone, which knows best if it is there still.
     pub(crate) fn is_foreign(&self, group: GroupId) -> bool {
         group.is_transient() && self.inner.transient.borrow().state_here(group).is_none()

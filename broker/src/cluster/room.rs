@@ -62,6 +62,10 @@ pub(super) struct Room {
     came: Cell<u64>,
     may_come: Cell<u64>,
     due: Notify,
+    /// Bytes of messages that may still be accepted before the next measurement of the disk.
+    unreserved: Cell<u64>,
+    /// A publish waits for the next measurement, because its copies did not fit.
+    reservation_waits: Cell<bool>,
 }
 
 impl Default for Room {
@@ -75,6 +79,8 @@ impl Default for Room {
             came: Cell::new(0),
             may_come: Cell::new(u64::MAX),
             due: Notify::new(),
+            unreserved: Cell::new(u64::MAX),
+            reservation_waits: Cell::new(false),
         }
     }
 }
@@ -200,6 +206,26 @@ impl<P: Platform> Cluster<P> {
         self.copying_rate().is_some_and(has_more)
     }
 
+    /// Reserves space on this node's disk for `bytes` of messages, which must be submitted at once. False if they do
+    /// not fit above the limit.
+    pub(crate) fn try_reserve_disk(&self, bytes: u64) -> bool {
+        let room = &self.inner.room;
+        let left = room.unreserved.get().checked_sub(bytes);
+        match left {
+            Some(left) => room.unreserved.set(left),
+            None => room.reservation_waits.set(true),
+        }
+        left.is_some()
+    }
+
+    /// Waits until [`Self::try_reserve_disk`] succeeds. Cancel-safe.
+    pub(crate) async fn reserve_disk(&self, bytes: u64) {
+        self.inner.room.due.notify_one();
+        while !self.try_reserve_disk(bytes) {
+            self.inner.applied.notified().await;
+        }
+    }
+
     /// Waits until it is short of nothing. Cancel-safe.
     pub(crate) async fn has_room(&self, bytes: u64) {
         while self.shortage(bytes).is_some() {
@@ -228,10 +254,11 @@ impl<P: Platform> Cluster<P> {
                         () = inner.links.disks_changed() => inner.look_after_others(),
                     }
                 }
+                let reservation_waits = inner.room.reservation_waits.get();
                 inner.look_after_disk(disk_min).await;
                 inner.look_after_others();
                 inner.wasteful().into_iter().for_each(|group| inner.driver.snapshot(group));
-                if inner.room.disk_is_low.get() {
+                if inner.room.disk_is_low.get() || reservation_waits {
                     inner.driver.make_room();
                 }
             }
@@ -260,10 +287,19 @@ impl<P: Platform> Inner<P> {
         let queues = self.queues.borrow();
         let stored = queues.iter().filter(|(group, _)| !group.is_transient());
         let in_memory: u64 = stored.map(|(_, queue)| queue.state.bytes_in_memory()).sum();
+        let submitted: u64 = queues.values().map(|queue| queue.pending.bytes() as u64).sum();
         drop(queues);
         let (room, unused) = (pages.room(), free.saturating_sub(pages.unwritten_bytes() + in_memory));
         let left = unused.saturating_add(pages.spare_bytes()).saturating_sub(room.reserved_bytes());
         let spare = left.saturating_sub(disk_min);
+        // A message is written twice: to the log and to a page. The margin lets small messages reach the limit, so that
+        // the alarm is raised.
+        let margin = pages.file_bytes() / LOOKS_IN_A_FILE;
+        let is_unlimited = disk_min == 0 || free == u64::MAX || self.platform.sabotaged(Sabotage::DiskSeenLate);
+        self.room.unreserved.set(if is_unlimited { u64::MAX } else { (spare / 2 + margin).saturating_sub(submitted) });
+        if self.room.reservation_waits.replace(false) {
+            self.applied.notify_waiters();
+        }
         self.room.came.set(0);
         self.room.may_come.set(if free == u64::MAX {
             free

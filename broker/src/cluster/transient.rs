@@ -37,6 +37,8 @@ struct Here {
     traffic: Traffic,
     /// The connection that it is exclusive to.
     connection: Option<u64>,
+    /// The virtual host of the client that made it. Unlike `vhost`, it is also set for a direct reply-to queue.
+    owner_vhost: String,
     /// The metadata knows it, or is about to.
     registered: bool,
     /// The hash of the policies that it goes by.
@@ -115,6 +117,11 @@ impl Transient {
         self.here.get(&group).filter(|queue| queue.name == name).map(|queue| (&queue.spec, queue.connection))
     }
 
+    /// Whether the queue lives on this node and belongs to another virtual host than `vhost`.
+    pub(super) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
+        self.here.get(&group).is_some_and(|queue| queue.owner_vhost != vhost)
+    }
+
     /// Whether the metadata is yet to learn of the queue: from now on it counts as known.
     pub(super) fn register(&mut self, group: GroupId) -> bool {
         self.here.get_mut(&group).is_some_and(|queue| !std::mem::replace(&mut queue.registered, true))
@@ -154,6 +161,9 @@ const OUT_OF_TOUCH: &str = "this node was out of touch with its cluster, which h
 impl<P: Platform> Inner<P> {
     /// Makes a queue on this node, which nobody knows yet.
     pub(super) fn make_here(&self, group: GroupId, name: &str, spec: &QueueSpec, vhost: &str, connection: Option<u64>) {
+        let owner_vhost = vhost.to_owned();
+        // A direct reply-to queue is not listed in any virtual host, and no policy applies to it.
+        let vhost = if name.starts_with(super::REPLIES) { "" } else { vhost };
         let (rules, ruled_by) = {
             let meta = &self.meta.borrow().state;
             let arguments = meta.policies().in_force(vhost, split(name).1, &spec.arguments);
@@ -163,6 +173,7 @@ impl<P: Platform> Inner<P> {
             name: name.to_owned(),
             spec: spec.clone(),
             vhost: vhost.to_owned(),
+            owner_vhost,
             state: QueueState::following(rules),
             traffic: Traffic::default(),
             connection,

@@ -40,4 +40,4 @@ pub(crate) use rules::{CONSUMER_TIMEOUT, TIME_MAX, means_something, wrong_argume
 pub use snapshot::RestoreError;
 pub use state::MetaState;
 pub use value::{Arguments, Value};
-pub use vhost::{Named, ROOT, full_name, split};
+pub use vhost::{FullName, Named, ROOT, full_name, split};

@@ -225,7 +225,7 @@ impl MetaState {
 
     /// Whether there is such a virtual host: each has the exchanges that it began with.
     pub fn has_vhost(&self, name: &str) -> bool {
-        self.exchanges.contains_key(&full_name(name, PREDECLARED))
+        super::vhost::is_vhost_name(name) && self.exchanges.contains_key(&full_name(name, PREDECLARED))
     }
 
     /// All virtual hosts.

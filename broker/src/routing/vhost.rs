@@ -1,16 +1,41 @@
-//! Virtual hosts: names that do not meet. Those of any but "/" begin with their host's, behind which is a zero byte.
+//! Names of queues and exchanges, qualified by their virtual host.
+//!
+//! The metadata stores `vhost`, a zero byte, and `name`. A virtual host's name has no zero byte, so the first one
+//! always ends it. The prefix is omitted for "/", unless the name itself has a zero byte. So no name that a client
+//! chooses can resolve to another virtual host.
 
 use std::fmt;
 
-/// The host that everybody knows.
+/// The default virtual host.
 pub const ROOT: &str = "/";
 
 const SEPARATOR: char = '\0';
 
-/// What the metadata calls the queue or exchange that clients of `vhost` call `name`. The default exchange has no name
-/// in any host.
+/// The key of a queue or exchange in the metadata. It can only be built from a virtual host and a name in that host.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FullName(String);
+
+impl FullName {
+    /// `name` may be any text from a client. The default exchange has the empty name in every virtual host.
+    pub fn new(vhost: &str, name: &str) -> Self {
+        let is_bare = name.is_empty() || vhost == ROOT && !name.contains(SEPARATOR);
+        Self(if is_bare { name.to_owned() } else { format!("{vhost}{SEPARATOR}{name}") })
+    }
+
+    /// The stored form.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// The stored form of [`FullName::new`].
 pub fn full_name(vhost: &str, name: &str) -> String {
-    if vhost == ROOT || name.is_empty() { name.to_owned() } else { format!("{vhost}{SEPARATOR}{name}") }
+    FullName::new(vhost, name).0
+}
+
+/// Whether a virtual host can have this name.
+pub(crate) fn is_vhost_name(name: &str) -> bool {
+    !name.contains(SEPARATOR)
 }
 
 /// The host, and the name there.
@@ -39,5 +64,14 @@ mod tests {
         assert_ne!(there, full_name("/", "shopa"));
         assert_eq!((split(&there), split("a")), (("shop", "a"), ("/", "a")));
         assert_eq!(Named(&there).to_string(), "'a' in vhost 'shop'");
+    }
+
+    #[test]
+    fn every_name_resolves_to_its_own_virtual_host() {
+        for vhost in ["/", "shop"] {
+            for name in ["a", "shop\0a", "/\0a", "\0", "\0a\0"] {
+                assert_eq!(split(FullName::new(vhost, name).as_str()), (vhost, name));
+            }
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! The protocol as a client sees it: one node, a raw client, and the exact answer to each right or wrong request.
 
+mod isolation;
 mod letters;
+mod limits;
 mod patience;
 pub(crate) mod raw_client;
 mod shared_prefetch;

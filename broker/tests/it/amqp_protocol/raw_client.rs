@@ -37,6 +37,17 @@ impl RawClient {
 
     /// Logs in with a name and a password and asks for the first virtual host. What the answer is remains to be read.
     pub(crate) async fn knock(stream: DuplexStream, heartbeat: u16, able: &[&str], user: [&str; 2]) -> Self {
+        Self::knock_at(stream, heartbeat, able, user, "/").await
+    }
+
+    /// Logs in and asks for `vhost`. The answer remains to be read.
+    pub(crate) async fn knock_at(
+        stream: DuplexStream,
+        heartbeat: u16,
+        able: &[&str],
+        user: [&str; 2],
+        vhost: &str,
+    ) -> Self {
         let mut client = Self { stream, buffer: BytesMut::new() };
         client.bytes(&PROTOCOL_HEADER).await;
         assert!(matches!(client.connection_method().await, connection::AMQPMethod::Start(_)));
@@ -56,7 +67,7 @@ impl RawClient {
         assert!(matches!(client.connection_method().await, connection::AMQPMethod::Tune(_)));
         let tune_ok = connection::TuneOk { channel_max: 2047, frame_max: FRAME_MAX, heartbeat };
         client.send(0, AMQPClass::Connection(connection::AMQPMethod::TuneOk(tune_ok))).await;
-        let open = connection::Open { virtual_host: "/".into() };
+        let open = connection::Open { virtual_host: vhost.into() };
         client.send(0, AMQPClass::Connection(connection::AMQPMethod::Open(open))).await;
         client
     }
