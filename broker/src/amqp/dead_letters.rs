@@ -145,8 +145,11 @@ impl<P: Platform> Forwarder<'_, P> {
                     tracing::warn!("dead letters of queue {} have no route: they wait for one", Named(&name));
                 }
             }
-            for target in targets.unwrap_or_default() {
-                if cluster.must_shrink_first(target) {
+            let targets = targets.unwrap_or_default();
+            let fits =
+                cluster.try_reserve_copies(&targets, forwarded.message.body.len() + forwarded.message.properties.len());
+            for target in targets {
+                if !fits && !target.is_transient() || cluster.must_shrink_first(target) {
                     self.progress.pause(target, cluster.platform().now());
                 }
                 self.progress.route(letter.number, target, || {

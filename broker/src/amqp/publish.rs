@@ -78,6 +78,7 @@ impl<P: Platform> Channel<P> {
         };
         groups.retain(|group| !self.cluster().is_outside(*group, &self.parts.vhost));
         let mut routed = Routed { content, addressing, groups };
+        self.check_fanout(&routed)?;
         if self.transaction.is_some() {
             self.charge_transaction(&mut routed)?;
         } else {
@@ -88,6 +89,24 @@ impl<P: Platform> Channel<P> {
             None => self.submit_routed(publish, routed),
         }
         Ok(())
+    }
+
+    /// Each replicated queue encodes its own copy of a message, and all copies are submitted at once.
+    ///
+    /// # Errors
+    /// 406 if the copies together exceed the memory limit.
+    fn check_fanout(&self, Routed { content, groups, .. }: &Routed) -> Result<(), AmqpError> {
+        let copies = groups.iter().filter(|group| !group.is_transient()).count() as u64;
+        let (bytes, limit) =
+            ((content.properties.len() + content.body.len()) as u64, self.parts.server.unfinished.limit());
+        if copies * bytes <= limit {
+            return Ok(());
+        }
+        let text = format!(
+            "{copies} copies of a message of {bytes} bytes exceed this node's limit of {limit} bytes: send smaller \
+             messages, or raise --memory"
+        );
+        Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
     }
 
     /// Counts a message against the memory limit of open transactions.

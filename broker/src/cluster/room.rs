@@ -218,6 +218,14 @@ impl<P: Platform> Cluster<P> {
         left.is_some()
     }
 
+    /// Whether a dead letter or delayed message of `bytes` may be copied to `targets` now. The first copy replaces the
+    /// original. The others need a reservation, or must fit into one second of [`Self::copying_rate`].
+    pub(crate) fn try_reserve_copies(&self, targets: &[GroupId], bytes: usize) -> bool {
+        let copies = targets.iter().filter(|group| !group.is_transient()).count().saturating_sub(1);
+        let added = copies as u64 * bytes as u64;
+        self.copying_rate().map_or_else(|| self.try_reserve_disk(added), |rate| added <= rate)
+    }
+
     /// Waits until [`Self::try_reserve_disk`] succeeds. Cancel-safe.
     pub(crate) async fn reserve_disk(&self, bytes: u64) {
         self.inner.room.due.notify_one();

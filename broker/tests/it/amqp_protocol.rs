@@ -57,16 +57,21 @@ fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(Broker) -> F) {
 
 /// The same for one with other settings.
 fn with_settings<F: Future<Output = ()>>(set: impl FnOnce(&mut AmqpConfig), test: impl FnOnce(Broker) -> F) {
+    with_disk(MemoryDisk::default(), |config| set(&mut config.clients), test);
+}
+
+/// Runs `test` against a broker of one node on `disk`, with the settings that `set` makes.
+fn with_disk<F: Future<Output = ()>>(disk: MemoryDisk, set: impl FnOnce(&mut Config), test: impl FnOnce(Broker) -> F) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let node = NodeId(1);
-        let platform = MemoryPlatform::new(node, World::default(), MemoryDisk::default());
+        let platform = MemoryPlatform::new(node, World::default(), disk);
         let peers = BTreeMap::from([(node, "n1:25672".to_owned())]);
         let mut config = Config::new(node, CLIENTS, peers);
         config.clients.message_size_max = MESSAGE_SIZE_MAX;
         config.clients.backlog_max = BACKLOG_MAX;
-        set(&mut config.clients);
+        set(&mut config);
         tokio::select! {
             biased;
             end = node::run(platform.clone(), config) => panic!("the broker ended: {:?}", end.err()),

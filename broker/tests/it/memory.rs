@@ -164,6 +164,8 @@ type Contents = Rc<RefCell<Vec<u8>>>;
 pub(crate) struct MemoryDisk {
     files: Rc<RefCell<BTreeMap<String, Contents>>>,
     stall: Rc<Stall>,
+    /// The free space that the disk reports, in bytes.
+    free: Option<u64>,
 }
 
 /// Whether syncs wait, and how they learn that they need not any more.
@@ -174,6 +176,11 @@ struct Stall {
 }
 
 impl MemoryDisk {
+    /// A disk that always reports `bytes` of free space.
+    pub(crate) fn with_free(bytes: u64) -> Self {
+        Self { free: Some(bytes), ..Self::default() }
+    }
+
     /// From now on no sync ends.
     pub(crate) fn stall(&self) {
         self.stall.on.set(true);
@@ -188,6 +195,10 @@ impl MemoryDisk {
 
 impl Disk for MemoryDisk {
     type File = MemoryFile;
+
+    async fn free(&self) -> io::Result<Option<u64>> {
+        Ok(self.free)
+    }
 
     async fn open(&self, name: &str, mode: OpenMode) -> io::Result<MemoryFile> {
         let mut files = self.files.borrow_mut();

@@ -1,4 +1,4 @@
-//! Open transactions and unfinished bodies share one memory limit.
+//! Memory and disk limits: open transactions, unfinished bodies, and the copies of a fanout.
 
 use super::*;
 
@@ -53,5 +53,51 @@ fn unfinished_bodies_beyond_the_limit_close_the_connection() {
             panic!("expected connection.close, got {answer:?}");
         };
         assert_eq!(close.reply_code, 506);
+    });
+}
+
+/// Binds the queues `q0`, `q1`, ... to `amq.fanout`, and returns a publish to that exchange.
+async fn fan_out(client: &mut RawClient, queues: usize) -> basic::Publish {
+    for name in (0..queues).map(|number| format!("q{number}")) {
+        client.declare(1, &name).await;
+        let bind = queue::Bind { queue: name.into(), exchange: "amq.fanout".into(), ..Default::default() };
+        client.send(1, AMQPClass::Queue(queue::AMQPMethod::Bind(bind))).await;
+        client.method(1).await;
+    }
+    basic::Publish { exchange: "amq.fanout".into(), ..Default::default() }
+}
+
+#[test]
+fn a_fanout_whose_copies_exceed_the_memory_limit_is_refused() {
+    with_settings(small_memory, |broker| async move {
+        let mut client = broker.client_with_channel().await;
+        let publish = fan_out(&mut client, 13).await;
+        client.publish(1, publish, &BODY).await;
+        client.send(1, passive("q0")).await;
+        assert_eq!(client.channel_error(1).await, (406, (60, 40)));
+    });
+}
+
+/// Runs `test` on a disk with 200 MiB above its limit: too little for 50 copies of 4 MiB in the log and in pages.
+fn with_small_disk<F: Future<Output = ()>>(test: impl FnOnce(Broker) -> F) {
+    let set = |config: &mut Config| (config.disk_min, config.clients.message_size_max) = (100 << 20, 4 << 20);
+    with_disk(MemoryDisk::with_free(300 << 20), set, test);
+}
+
+#[test]
+fn a_fanout_whose_copies_exceed_the_disk_blocks_only_its_publisher() {
+    with_small_disk(|broker| async move {
+        let mut other = broker.client_with_channel().await;
+        let publish = fan_out(&mut other, 50).await;
+        let stream = broker.platform.connect_when_bound(CLIENTS).await;
+        let mut client = RawClient::login_with(stream, 0, &["connection.blocked"]).await;
+        client.open_channel(1).await;
+        client.publish(1, publish, &vec![0; 4 << 20]).await;
+        let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = client.method(0).await else {
+            panic!("the publisher is not blocked");
+        };
+        assert_eq!(blocked.reason.as_str(), "low on disk");
+        other.publish(1, to_queue("q0"), b"small").await;
+        assert_eq!(other.declare(1, "q0").await.message_count, 1);
     });
 }
