@@ -128,6 +128,10 @@ struct Serve {
     #[arg(long, value_name = "FILE")]
     definitions: Option<PathBuf>,
 
+    /// Leave out unsupported and invalid entries of --definitions, log them, and import the rest.
+    #[arg(long, requires = "definitions")]
+    skip_unsupported: bool,
+
     /// Virtual hosts beside "/". Users of --users may use them all.
     #[arg(long = "vhost", value_name = "NAME")]
     vhosts: Vec<String>,
@@ -272,6 +276,16 @@ fn read_text(what: &str, file: &Path) -> Result<String, String> {
     decode(read(what, file)?).map_err(refused)
 }
 
+/// A file of definitions, and the entries that were skipped.
+fn read_definitions(file: &Path, skip_unsupported: bool) -> Result<(Definitions, Vec<String>), String> {
+    let text = read_text("definitions", file)?;
+    let read = match skip_unsupported {
+        true => Definitions::read_supported(text.as_bytes()),
+        false => Definitions::read(text.as_bytes()).map(|definitions| (definitions, Vec::new())),
+    };
+    read.map_err(|error| format!("{}: {error}", file.display()))
+}
+
 /// Runs the node until it fails or is asked to stop.
 fn serve(arguments: Serve) -> Result<(), String> {
     let mut config = configure(&arguments)?;
@@ -280,8 +294,8 @@ fn serve(arguments: Serve) -> Result<(), String> {
             users(&read_text("users", file)?).map_err(|error| format!("{}: {error}", file.display()))?;
     }
     if let Some(file) = &arguments.definitions {
-        let definitions =
-            Definitions::read(&read("definitions", file)?).map_err(|error| format!("{}: {error}", file.display()))?;
+        let (definitions, skipped) = read_definitions(file, arguments.skip_unsupported)?;
+        skipped.iter().for_each(|entry| tracing::warn!("{}: skipped {entry}", file.display()));
         if arguments.users.is_none() && definitions.has_users() {
             // As in RabbitMQ: whoever brings users does not want one whose password everybody knows.
             config.clients.users.clear();

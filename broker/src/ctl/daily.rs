@@ -125,7 +125,12 @@ pub(super) enum Daily {
         file: Option<PathBuf>,
     },
     /// Add what a file of such definitions has. Queues and exchanges that are there already stay as they are.
-    ImportDefinitions { file: PathBuf },
+    ImportDefinitions {
+        file: PathBuf,
+        /// Leave out unsupported and invalid entries, list them, and import the rest.
+        #[arg(long)]
+        skip_unsupported: bool,
+    },
 }
 
 #[derive(Args)]
@@ -321,14 +326,15 @@ impl Daily {
                 crate::write(&file, &text)?;
                 done(Json::Null)
             }
-            Self::ImportDefinitions { file } => {
-                let text = crate::read_text("definitions", &file)?;
-                let definitions: Json =
-                    serde_json::from_str(&text).map_err(|error| format!("{}: not JSON: {error}", file.display()))?;
-                // As a whole first, or the pieces before a wrong one would stay.
-                warren::node::Definitions::read(text.as_bytes()).map_err(|why| format!("{}: {why}", file.display()))?;
-                for piece in pieces(&definitions) {
-                    api.call("POST", "/api/definitions", Some(&piece)).await?;
+            Self::ImportDefinitions { file, skip_unsupported } => {
+                // The whole file is checked first, so that an invalid one changes nothing.
+                let (definitions, skipped) = crate::read_definitions(&file, skip_unsupported)?;
+                skipped.iter().for_each(|entry| eprintln!("warren: skipped {entry}"));
+                let pieces = pieces(definitions.as_json());
+                for (sent, piece) in pieces.iter().enumerate() {
+                    api.call("POST", "/api/definitions", Some(piece)).await.map_err(|why| {
+                        format!("the import is incomplete after {sent} of {} parts: {why}. Run it again", pieces.len())
+                    })?;
                 }
                 done(Json::Null)
             }

@@ -5,6 +5,9 @@ use serde_json::{Value as Json, json};
 /// A request's first part must be short, as long as nobody knows who sends it.
 const PIECE_BYTES: usize = 32 << 10;
 
+/// Few enough for a node to apply within the timeout of one request.
+const PIECE_ITEMS: usize = 128;
+
 /// Definitions in pieces, each of which needs only earlier ones.
 pub(super) fn pieces(definitions: &Json) -> Vec<Json> {
     const FIRST: [&str; 7] =
@@ -17,7 +20,7 @@ pub(super) fn pieces(definitions: &Json) -> Vec<Json> {
         let (mut items, mut bytes): (Vec<Json>, _) = (Vec::new(), 0);
         for item in definitions[name].as_array().into_iter().flatten() {
             let length = item.to_string().len();
-            if bytes + length > PIECE_BYTES && !items.is_empty() {
+            if (bytes + length > PIECE_BYTES || items.len() == PIECE_ITEMS) && !items.is_empty() {
                 pieces.push(json!({name: std::mem::take(&mut items)}));
                 bytes = 0;
             }

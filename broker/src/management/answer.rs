@@ -58,6 +58,10 @@ impl Answer {
         Self::problem(StatusCode::SERVICE_UNAVAILABLE, "unavailable", reason)
     }
 
+    pub(super) fn too_large(reason: &str) -> Self {
+        Self::problem(StatusCode::PAYLOAD_TOO_LARGE, "payload_too_large", reason)
+    }
+
     pub(super) fn forbidden(reason: &str) -> Self {
         Self::problem(StatusCode::FORBIDDEN, "forbidden", reason)
     }

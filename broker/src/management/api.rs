@@ -3,19 +3,13 @@
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
-use super::{Definitions, Management, answer::Answer, listing::listed, request::Asked};
+use super::{Management, answer::Answer, listing::listed, request::Asked};
 use crate::{platform::Platform, routing::PolicyKey};
 
 impl<P: Platform> Management<P> {
     /// # Errors
     /// Both are answers; an error ends the work on one early.
     pub(super) async fn api(&self, asked: &Asked, path: &[&str]) -> Result<Answer, Answer> {
-        asked.by.check(&asked.method, path)?;
-        if let [kind, vhost, ..] = path
-            && OF_VHOSTS.contains(kind)
-        {
-            asked.by.check_vhost(vhost, self.cluster.meta().access())?;
-        }
         if asked.method == Method::GET || asked.method == Method::HEAD {
             return self.read(asked, path).await;
         }
@@ -39,9 +33,11 @@ impl<P: Platform> Management<P> {
             ("POST", ["rebalance", "queues"]) => Ok(self.rebalance().await),
             ("DELETE", ["vhosts", name]) => self.delete_vhost(name).await,
             ("DELETE", ["connections", name]) => {
-                let of_others = !asked.by.sees(&self.connection(name).await?, self.cluster.meta().access());
+                if self.connection(name).await?["user"] != asked.by.user && !asked.by.is_administrator() {
+                    return Err(Answer::not_authorised("Not administrator user"));
+                }
                 let reason = asked.query.get("reason").map_or("closed by an operator", String::as_str);
-                if of_others { Err(Answer::not_found()) } else { self.close_connection(name, reason).await }
+                self.close_connection(name, reason).await
             }
             ("POST", ["nodes", name, service @ ("drain" | "revive")]) => self.drain(name, *service == "drain").await,
             // For `warren ctl`; over HTTP whoami says as much.
@@ -69,14 +65,7 @@ impl<P: Platform> Management<P> {
                 self.delete_policy(policy_key(kind, vhost, name)).await
             }
             ("POST", ["definitions", vhost @ ..]) if vhost.len() < 2 => {
-                let definitions = Definitions::of(asked.json()?, vhost.first().copied())?;
-                for user in definitions.user_names() {
-                    self.keep_rights(user).await?;
-                }
-                match definitions.apply(&self.cluster, false).await {
-                    Ok(()) => Ok(Answer::status(StatusCode::NO_CONTENT)),
-                    Err(refusal) => Err(Answer::bad_request(refusal.text)),
-                }
+                self.import(asked, vhost.first().copied()).await
             }
             (_, ["global-parameters" | "parameters" | "vhost-limits" | "user-limits", ..]) => {
                 Err(Answer::not_there_yet("parameters and limits"))
@@ -92,8 +81,14 @@ impl<P: Platform> Management<P> {
         };
         let found =
             |item: Option<serde_json::Value>| item.map(|item| Answer::json(&item)).ok_or_else(Answer::not_found);
+        let visible = |item: Option<serde_json::Value>| match item {
+            Some(item) if !asked.by.sees(&item, self.cluster.meta().access()) => {
+                Err(Answer::not_authorised("Not monitor user"))
+            }
+            item => found(item),
+        };
         match *path {
-            ["overview"] => Ok(Answer::json(&self.overview().await)),
+            ["overview"] => Ok(Answer::json(&self.overview(&asked.by).await)),
             ["whoami"] => Ok(Answer::json(&json!({"name": asked.by.user, "tags": asked.by.tags}))),
             ["cluster-name"] => Ok(Answer::json(&json!({"name": self.cluster_name()}))),
             ["nodes"] => list(self.nodes().await),
@@ -144,19 +139,16 @@ impl<P: Platform> Management<P> {
                 }
             }
             ["connections"] => list(self.connections().await),
-            ["connections", name] => {
-                let connection = self.connection(name).await?;
-                let seen = asked.by.sees(&connection, self.cluster.meta().access());
-                found(Some(connection).filter(|_| seen))
-            }
+            ["connections", name] => visible(Some(self.connection(name).await?)),
             ["connections", name, "channels"] => {
+                visible(Some(self.connection(name).await?))?;
                 list(self.channels().await.into_iter().filter(|it| it["connection_details"]["name"] == name).collect())
             }
             ["vhosts", name, "connections"] => {
                 list(self.connections().await.into_iter().filter(|it| it["vhost"] == name).collect())
             }
             ["channels"] => list(self.channels().await),
-            ["channels", name] => found(self.channels().await.into_iter().find(|it| it["name"] == name)),
+            ["channels", name] => visible(self.channels().await.into_iter().find(|it| it["name"] == name)),
             ["consumers"] => list(self.consumers().await),
             ["consumers", vhost] => {
                 list(self.consumers().await.into_iter().filter(|it| it["queue"]["vhost"] == vhost).collect())
@@ -164,7 +156,7 @@ impl<P: Platform> Management<P> {
             ["vhosts"] => {
                 let access = |name: &serde_json::Value| {
                     let meta = self.cluster.meta();
-                    asked.by.check_vhost(name.as_str().unwrap_or_default(), meta.access()).is_ok()
+                    asked.by.monitors() || meta.access().may_enter(&asked.by.user, name.as_str().unwrap_or_default())
                 };
                 list(self.vhosts().await.into_iter().filter(|vhost| access(&vhost["name"])).collect())
             }
@@ -214,9 +206,9 @@ impl<P: Platform> Management<P> {
                 Ok(Answer::json(&self.definitions(Some(vhost))))
             }
             ["aliveness-test", vhost] => self.aliveness(asked, vhost).await,
-            ["health", "checks", ref check @ ..] => self.check(check).await,
+            ["health", "checks", ref check @ ..] => self.check(&asked.by, check).await,
             // What older tools ask.
-            ["healthchecks", "node"] => self.check(&["alarms"]).await,
+            ["healthchecks", "node"] => self.check(&asked.by, &["alarms"]).await,
             _ => Err(Answer::not_found()),
         }
     }
@@ -233,10 +225,6 @@ impl<P: Platform> Management<P> {
 fn policy_key(kind: &str, vhost: &str, name: &str) -> PolicyKey {
     PolicyKey { operator: kind == "operator-policies", vhost: vhost.to_owned(), name: name.to_owned() }
 }
-
-/// Paths of what a virtual host has, which is named next.
-const OF_VHOSTS: [&str; 8] =
-    ["queues", "exchanges", "bindings", "policies", "operator-policies", "consumers", "definitions", "aliveness-test"];
 
 /// What paths call the exchange without a name.
 pub(super) const DEFAULT_EXCHANGE: &str = "amq.default";

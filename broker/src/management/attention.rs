@@ -62,6 +62,27 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
             },
         );
     }
+    let has_leaders = count == 0 && !view.leaderless;
+    for (node, facts) in view.facts.iter().filter(|(node, _)| !view.drained.contains(node)) {
+        let (clients, limit) = (facts["node"]["sockets_used"].as_u64(), facts["node"]["sockets_total"].as_u64());
+        if facts["accepts_clients"] == false {
+            let remedy =
+                "It has not caught up with the cluster, or is loading definitions. If this lasts, read its log.";
+            say("bad", format!("{node} does not accept clients"), remedy);
+        } else if has_leaders && facts["groups_without_leader"].as_u64() > Some(0) {
+            say(
+                "bad",
+                format!("{node} cannot reach the leaders of some queues"),
+                "Check its links to the other nodes.",
+            );
+        } else if limit.is_some() && clients >= limit {
+            say(
+                "bad",
+                format!("{node} is at its connection limit"),
+                "Raise --max-connections or the limit on open files.",
+            );
+        }
+    }
     if !view.foreign.is_empty() {
         let foreign = view.foreign.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(", ");
         say("bad", format!("Another cluster of the same founders is there: {foreign}"), FOREIGN);

@@ -171,7 +171,7 @@ impl<P: Platform> Management<P> {
         let binding = found.ok_or_else(Answer::not_found)?;
         let may = |right, name| self.cluster.meta().access().may(&asked.by.user, vhost, right, name);
         if !may(Right::Write, destination) || !may(Right::Read, source) {
-            return Err(Answer::bad_request(format!("access refused for user '{}'", asked.by.user)));
+            return Err(Answer::not_authorised(&format!("access refused for user '{}'", asked.by.user)));
         }
         self.cluster.change_meta(MetaOperation::Unbind { exchange: full_name(vhost, source), binding }).await;
         Ok(done())
@@ -244,11 +244,21 @@ impl<P: Platform> Management<P> {
         let as_text = body["encoding"].as_str().unwrap_or("auto") == "auto";
         let cut = number("truncate").and_then(|bytes| usize::try_from(bytes).ok());
         let mut channel = self.channel(&asked.by.user, vhost).await?;
-        let (mut messages, mut last) = (Vec::new(), None);
-        while (messages.len() as u64) < count {
+        let (mut messages, mut last) = (Vec::from(*b"["), None);
+        let mut memory = self.budget.reservation();
+        for _ in 0..count {
             let Some(got) = channel.get(short(name)?.as_str()).await? else { break };
+            let fits = memory.grow(2 * got.body.len()).and_then(|()| {
+                let text = message(&got, as_text, cut).to_string();
+                memory.grow(text.len()).map(|()| text)
+            });
+            // A message that does not fit stays unacknowledged, and is requeued when the channel closes.
+            match fits {
+                Ok(text) => messages.extend(last.map(|_| b',').into_iter().chain(text.into_bytes())),
+                Err(refusal) if last.is_none() => return Err(refusal),
+                Err(_) => break,
+            }
             last = Some(got.ok.delivery_tag);
-            messages.push(message(&got, as_text, cut));
         }
         if let Some(delivery_tag) = last {
             let settle = if acks {
@@ -259,7 +269,8 @@ impl<P: Platform> Management<P> {
             channel.settle(settle).await?;
         }
         channel.close().await?;
-        Ok(Answer::json(&messages.into()))
+        messages.push(b']');
+        Ok(Answer::text("application/json", memory.attach(messages)))
     }
 
     /// Another member leads the queue from then on.

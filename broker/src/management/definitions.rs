@@ -1,13 +1,14 @@
 //! A topology as one file: users, virtual hosts, permissions, policies, exchanges, queues and bindings, as RabbitMQ
 //! exports them.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 
 use super::{
     answer::Answer,
     changes::flag,
+    import::join_all,
     policies::policy,
     users::{self, Described},
     values,
@@ -25,7 +26,14 @@ use crate::{
 const NOT_THERE_YET: [&str; 2] = ["parameters", "global_parameters"];
 
 /// What RabbitMQ writes by itself among the global parameters.
-const OWN_PARAMETERS: [&str; 2] = ["cluster_name", "internal_cluster_id"];
+const OWN_PARAMETERS: [&str; 4] =
+    ["cluster_name", "internal_cluster_id", "cluster_tags", "imported_definition_hash_value"];
+
+/// So many queues or bindings are proposed at once.
+const BATCH: usize = 256;
+
+/// An import on a running node fails if one batch takes longer than this.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Whatever is for one virtual host.
 const OF_VHOSTS: [&str; 6] = ["permissions", "topic_permissions", "policies", "exchanges", "queues", "bindings"];
@@ -33,7 +41,6 @@ const OF_VHOSTS: [&str; 6] = ["permissions", "topic_permissions", "policies", "e
 /// What it writes among the parameters for an operator's policies.
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 
-/// A file of definitions in which nothing is wrong or unknown.
 /// All that a file can list.
 const LISTS: [&str; 10] = [
     "users",
@@ -48,6 +55,7 @@ const LISTS: [&str; 10] = [
     "bindings",
 ];
 
+/// A file of definitions in which every entry is valid and supported.
 #[derive(Clone, Debug)]
 pub struct Definitions {
     json: Json,
@@ -63,6 +71,17 @@ enum Part {
 }
 
 impl Part {
+    /// Whether the two are independent of each other, so that they can be proposed together.
+    fn batches_with(&self, other: &Self) -> bool {
+        use MetaOperation::{Bind, DeclareExchange};
+        matches!(
+            (self, other),
+            (Self::Queue { .. }, Self::Queue { .. })
+                | (Self::Change(Bind { .. }), Self::Change(Bind { .. }))
+                | (Self::Change(DeclareExchange { .. }), Self::Change(DeclareExchange { .. }))
+        )
+    }
+
     /// Whether there is a queue or an exchange of the name that this declares.
     fn is_there(&self, meta: &MetaState) -> bool {
         match self {
@@ -77,20 +96,73 @@ impl Definitions {
     /// # Errors
     /// With what is wrong, in words.
     pub fn read(text: &[u8]) -> Result<Self, String> {
-        let text = crate::text::decode(text.to_vec()).map_err(|error| format!("{error}; {}", error.help(None)))?;
-        let json = serde_json::from_str(&text).map_err(|error| format!("the file is not JSON: {error}"))?;
-        Self::of(json, None).map_err(|problem| problem.reason())
+        Self::read_for(text, None, false).map(|(definitions, _)| definitions)
     }
 
+    /// Reads a file without its unsupported and invalid entries, and returns one line about each of those.
+    ///
     /// # Errors
-    /// With the answer, if something is wrong or unknown.
-    pub(super) fn of(json: Json, vhost: Option<&str>) -> Result<Self, Answer> {
+    /// If the file is not a JSON object.
+    pub fn read_supported(text: &[u8]) -> Result<(Self, Vec<String>), String> {
+        Self::read_for(text, None, true)
+    }
+
+    /// The entries that are imported.
+    pub fn as_json(&self) -> &Json {
+        &self.json
+    }
+
+    pub(super) fn read_for(text: &[u8], vhost: Option<&str>, skip: bool) -> Result<(Self, Vec<String>), String> {
+        let text = crate::text::decode(text.to_vec()).map_err(|error| format!("{error}; {}", error.help(None)))?;
+        let json: Json = serde_json::from_str(&text).map_err(|error| format!("the file is not JSON: {error}"))?;
         if !json.is_object() {
-            return Err(Answer::bad_request("definitions are a JSON object"));
+            return Err("definitions are a JSON object".to_owned());
         }
-        let definitions = Self { json, vhost: vhost.map(str::to_owned) };
-        definitions.parts()?;
-        Ok(definitions)
+        let mut definitions = Self { json, vhost: vhost.map(str::to_owned) };
+        let problems = definitions.remove_unsupported();
+        if skip || problems.is_empty() {
+            return Ok((definitions, problems));
+        }
+        Err(format!(
+            "nothing was imported, because of these entries:\n  {}\nCorrect them, or import the rest with \
+             --skip-unsupported (over HTTP: ?skip-unsupported=true)",
+            problems.join("\n  ")
+        ))
+    }
+
+    /// Checks each entry alone and removes those that fail, with their bindings. Returns the reasons.
+    fn remove_unsupported(&mut self) -> Vec<String> {
+        let (mut problems, mut removed) = (Vec::new(), BTreeSet::new());
+        let name = |item: &Json, field: &str| {
+            (self.vhost.as_deref().or(item["vhost"].as_str()).unwrap_or(ROOT).to_owned(), item[field].to_string())
+        };
+        for (list, value) in self.json.as_object_mut().into_iter().flatten() {
+            if LISTS.contains(&list.as_str()) && !value.is_array() && !value.is_null() {
+                problems.push(format!("{list} must be a JSON array"));
+            }
+            let Some(items) = value.as_array_mut() else { continue };
+            items.retain(|item| {
+                let alone = Self { json: json!({ list: [item] }), vhost: self.vhost.clone() };
+                let Err(problem) = alone.parts() else { return true };
+                problems.push(format!("{list}: {}", problem.reason().replace("\n\n", ": ")));
+                removed.insert((list.clone(), name(item, "name")));
+                false
+            });
+        }
+        let is_removed = |list: &str, item: &Json, field| removed.contains(&(list.to_owned(), name(item, field)));
+        if let Some(bindings) = self.json.get_mut("bindings").and_then(Json::as_array_mut) {
+            bindings.retain(|item| {
+                let list = if item["destination_type"] == "exchange" { "exchanges" } else { "queues" };
+                let dangles = is_removed("exchanges", item, "source") || is_removed(list, item, "destination");
+                if dangles {
+                    let (source, destination) = (&item["source"], &item["destination"]);
+                    problems.push(format!("bindings: {source} to {destination}: one of the two is not imported"));
+                }
+                !dangles
+            });
+        }
+        problems.dedup();
+        problems
     }
 
     /// Defines everything in the cluster. Queues and exchanges that are there already stay as they are, as in RabbitMQ.
@@ -109,37 +181,62 @@ impl Definitions {
             true => cluster.meta().access().users().map(|(name, _)| name.to_owned()).collect(),
             false => BTreeSet::new(),
         };
-        for (name, part) in parts.map_err(|problem| Refusal::precondition_failed(problem.reason()))? {
-            let part = match part {
-                Part::User(_) if known.contains(&name) => continue,
-                Part::User(described) => {
-                    let user = Some(described.user(cluster).await);
-                    Part::Change(MetaOperation::Access(AccessChange::User { name: name.clone(), user }))
+        let parts = parts.map_err(|problem| Refusal::precondition_failed(problem.reason()))?;
+        let mut done = 0;
+        for batch in parts.chunk_by(|(_, a), (_, b)| a.batches_with(b)).flat_map(|alike| alike.chunks(BATCH)) {
+            let all =
+                join_all(batch.iter().map(|(name, part)| Self::apply_part(cluster, name, part, &known, at_start)));
+            let results = tokio::select! {
+                biased;
+                results = all => results,
+                () = cluster.platform().sleep(BATCH_TIMEOUT), if !at_start => {
+                    return Err(Refusal::precondition_failed(format!(
+                        "the import is incomplete: no progress for {BATCH_TIMEOUT:?} after {done} of {} entries. Run \
+                         `warren ctl check`, then import the file again",
+                        parts.len()
+                    )));
                 }
-                part => part,
             };
-            let done = match &part {
-                Part::Change(MetaOperation::Access(change)) if known.contains(change.user()) => Ok(()),
-                Part::Change(operation) => {
-                    if at_start {
-                        cluster.await_level(operation).await;
-                    }
-                    cluster.change(operation.clone()).await
-                }
-                Part::Queue { full_name, spec } => cluster.define_queue(full_name, spec).await,
-                Part::User(_) => unreachable!("it has become a change"),
-            };
-            let Err(refusal) = done else { continue };
-            // RabbitMQ exports bindings of internal exchanges without those.
-            if matches!(part, Part::Change(MetaOperation::Bind { .. })) && refusal.code == RefusalCode::NotFound {
-                tracing::warn!("a binding to {name} is left out: {refusal}");
-                continue;
-            }
-            if !part.is_there(&cluster.meta()) {
-                return Err(Refusal { text: format!("{name}: {}", refusal.text), ..refusal });
-            }
-            tracing::info!("{name} stays as it is: {refusal}");
+            results.into_iter().collect::<Result<(), _>>()?;
+            done += batch.len();
         }
+        Ok(())
+    }
+
+    /// `known` are the users that stay unchanged.
+    async fn apply_part<P: Platform>(
+        cluster: &Cluster<P>,
+        name: &str,
+        part: &Part,
+        known: &BTreeSet<String>,
+        at_start: bool,
+    ) -> Result<(), Refusal> {
+        let change = async |operation: MetaOperation| {
+            if at_start {
+                cluster.await_level(&operation).await;
+            }
+            cluster.change(operation).await
+        };
+        let done = match part {
+            Part::User(_) if known.contains(name) => Ok(()),
+            Part::User(described) => {
+                let user = Some(described.clone().user(cluster).await);
+                change(MetaOperation::Access(AccessChange::User { name: name.to_owned(), user })).await
+            }
+            Part::Change(MetaOperation::Access(access)) if known.contains(access.user()) => Ok(()),
+            Part::Change(operation) => change(operation.clone()).await,
+            Part::Queue { full_name, spec } => cluster.define_queue(full_name, spec).await,
+        };
+        let Err(refusal) = done else { return Ok(()) };
+        // RabbitMQ exports bindings of internal exchanges without those.
+        if matches!(part, Part::Change(MetaOperation::Bind { .. })) && refusal.code == RefusalCode::NotFound {
+            tracing::warn!("a binding to {name} is left out: {refusal}");
+            return Ok(());
+        }
+        if !part.is_there(&cluster.meta()) {
+            return Err(Refusal { text: format!("{name}: {}", refusal.text), ..refusal });
+        }
+        tracing::info!("{name} stays as it is: {refusal}");
         Ok(())
     }
 
@@ -191,8 +288,13 @@ impl Definitions {
                 self.list(name).iter().filter(unknown).map(|item| item["name"].to_string()).collect();
             if !lost.is_empty() {
                 let lost = lost.join(", ");
-                let text = format!("{name}: Warren has none yet, and {lost} would be lost: take it out of the file");
+                let text = format!("{lost} is not supported");
                 return Err(Answer::bad_request(text));
+            }
+        }
+        for item in OF_VHOSTS.into_iter().chain(["parameters"]).flat_map(|list| self.list(list)) {
+            if !item["vhost"].is_null() {
+                text(item, "vhost")?;
             }
         }
         let mut parts = Vec::new();
@@ -322,9 +424,15 @@ fn exchange(item: &Json, vhost: &str) -> Result<ExchangeSpec, Answer> {
 /// # Errors
 /// If it is missing, or longer than names are.
 fn text(item: &Json, name: &str) -> Result<String, Answer> {
+    // The entry itself is not quoted: it may hold a password.
+    let known = ["name", "user", "source", "destination"].into_iter().find(|field| item[field].is_string());
+    let entry =
+        || known.map_or_else(|| "an entry".to_owned(), |field| format!("the entry with {field} {}", item[field]));
     match item[name].as_str() {
         Some(text) if text.len() <= usize::from(u8::MAX) && !text.contains('\0') => Ok(text.to_owned()),
-        Some(_) => Err(Answer::bad_request(format!("{name} is longer than 255 bytes, or has a zero byte, in {item}"))),
-        None => Err(Answer::bad_request(format!("{name} is missing in {item}"))),
+        Some(_) => {
+            Err(Answer::bad_request(format!("{name} is longer than 255 bytes, or has a zero byte, in {}", entry())))
+        }
+        None => Err(Answer::bad_request(format!("{name} is missing in {}", entry()))),
     }
 }

@@ -4,12 +4,19 @@
 use serde_json::{Map, Value as Json, json};
 
 use super::Management;
-use crate::platform::{Disk, Platform};
+use crate::platform::{Disk, GroupId, Platform};
 
 /// Where the others ask for it.
 pub(super) const FACTS: &str = "/api/nodes/here";
 
 impl<P: Platform> Management<P> {
+    /// For how many Raft groups this node knows no leader. Its clients cannot use those, whatever other nodes know.
+    fn groups_without_leader(&self) -> usize {
+        let meta = self.cluster.meta();
+        let replicated = meta.queues().map(|(_, queue)| queue.group).filter(|group| !group.is_transient());
+        replicated.chain([GroupId::META]).filter(|group| !self.cluster.has_leader(*group)).count()
+    }
+
     pub(super) async fn facts(&self) -> Json {
         let (platform, config) = (self.cluster.platform(), &self.server.config);
         let (clients, most) = self.server.seats();
@@ -25,6 +32,8 @@ impl<P: Platform> Management<P> {
                 "sockets_used": clients, "sockets_total": most,
             },
             "queues": queues,
+            "accepts_clients": self.server.is_open(),
+            "groups_without_leader": self.groups_without_leader(),
         })
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use serde_json::{Value as Json, json};
 
-use super::{Management, answer::Answer, objects::has_nobody_to_spare, request::Asked, values};
+use super::{Management, answer::Answer, authority::Authority, objects::has_nobody_to_spare, request::Asked, values};
 use crate::{
     cluster::Shortage,
     platform::{GroupId, NodeId, Platform},
@@ -31,7 +31,7 @@ impl<P: Platform> Management<P> {
         }
     }
 
-    pub(super) async fn check(&self, check: &[&str]) -> Result<Answer, Answer> {
+    pub(super) async fn check(&self, by: &Authority, check: &[&str]) -> Result<Answer, Answer> {
         let ok = || Ok(Answer::json(&json!({"status": "ok"})));
         let ports = || self.listens.iter().filter_map(|address| address.rsplit_once(':')?.1.parse::<u16>().ok());
         let shortage = self.cluster.shortage(self.server.config.contents_alarm());
@@ -44,6 +44,9 @@ impl<P: Platform> Management<P> {
                 };
                 Ok(failed("There are alarms in effect in the cluster", &json!({"alarms": [{"resource": resource}]})))
             }
+            ["virtual-hosts" | "protocol-listener", ..] if !self.server.is_open() => {
+                Ok(failed("this node does not accept clients", &json!({})))
+            }
             ["alarms" | "local-alarms" | "virtual-hosts" | "node-is-mirror-sync-critical"] => ok(),
             ["port-listener", port] if self.server.is_open() && ports().any(|open| open.to_string() == *port) => ok(),
             ["port-listener", port] => {
@@ -55,10 +58,12 @@ impl<P: Platform> Management<P> {
             }
             ["certificate-expiration", within, unit] => self.check_certificates(within, unit),
             ["node-is-quorum-critical"] => {
-                let critical = self.needed_here().await;
+                let mut critical = self.needed_here().await;
                 if critical.is_empty() {
                     return ok();
                 }
+                critical
+                    .retain(|queue| by.sees(&json!({"vhost": queue["virtual_host"]}), self.cluster.meta().access()));
                 Ok(failed(
                     "There are quorum queues that would lose their quorum if the target node is shut down",
                     &json!({"queues": critical}),

@@ -2,7 +2,6 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use fancy_regex::Regex;
 use serde_json::{Map, Value as Json, json};
 
 use super::answer::Answer;
@@ -21,7 +20,7 @@ pub(super) fn listed(mut items: Vec<Json>, query: &BTreeMap<String, String>) -> 
     if let Some(name) = asked("name").filter(|_| asked("page").is_some()) {
         let pattern =
             if asked("use_regex") == Some("true") { name.to_owned() } else { fancy_regex::escape(name).into() };
-        let pattern = Regex::new(&format!("(?i){pattern}"))
+        let pattern = crate::routing::compile_pattern(&format!("(?i){pattern}"))
             .map_err(|error| Answer::bad_request(format!("name is no regular expression: {error}")))?;
         items.retain(|item| item["name"].as_str().is_some_and(|text| pattern.is_match(text).unwrap_or(false)));
     }

@@ -9,6 +9,7 @@ mod answer;
 mod api;
 mod attention;
 mod authority;
+mod budget;
 mod changes;
 mod clients;
 mod cluster_view;
@@ -17,6 +18,7 @@ mod definitions;
 mod export;
 mod facts;
 mod health;
+mod import;
 mod listing;
 mod metrics;
 mod objects;
@@ -25,6 +27,7 @@ mod policies;
 mod rates;
 mod rebalance;
 mod request;
+mod rights;
 mod users;
 mod values;
 
@@ -35,7 +38,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::definitions::Definitions;
-use self::{answer::Answer, objects::quoted, rates::Rates, request::Asked};
+use self::{answer::Answer, budget::Budget, objects::quoted, rates::Rates, request::Asked};
 use crate::{
     amqp::Server,
     cluster::Cluster,
@@ -73,6 +76,7 @@ pub(crate) struct Management<P: Platform> {
     listens: Vec<String>,
     rates: Rates,
     seats: Seats,
+    budget: Budget,
 }
 
 impl<P: Platform> Management<P> {
@@ -80,7 +84,8 @@ impl<P: Platform> Management<P> {
         let cluster = server.cluster.clone();
         let driver = cluster.driver().clone();
         let seats = Seats::new(Limits::of(cluster.platform()).http);
-        Rc::new(Self { cluster, server, driver, peers, listens, rates: Rates::default(), seats })
+        let budget = Budget::new(server.config.contents_max);
+        Rc::new(Self { budget, cluster, server, driver, peers, listens, rates: Rates::default(), seats })
     }
 
     /// Serves HTTP on `address` (`host:port`) for as long as the node runs.
@@ -152,10 +157,12 @@ impl<P: Platform> Management<P> {
         let by_console = request.headers().contains_key(CONSOLE);
         let asked = tokio::select! {
             biased;
-            asked = Asked::read(request, &self.server, peer) => asked,
+            asked = Asked::read(request, &self.server, &self.budget, peer) => asked,
             () = self.cluster.platform().sleep(SILENCE_MAX) => Err(Answer::bad_request("the request does not end")),
         };
         let answer = match asked {
+            // An import has its own timeout, which restarts whenever it makes progress.
+            Ok(asked) if asked.is_import() => self.answer(&asked).await,
             Ok(asked) => self.answer_within(PATIENCE, &asked).await,
             Err(answer) => answer,
         };
@@ -189,6 +196,10 @@ impl<P: Platform> Management<P> {
     }
 
     async fn answer(&self, asked: &Asked) -> Answer {
+        // The rights may have changed while the body arrived.
+        if let Err(refusal) = rights::check(&asked.by, &asked.method, &asked.path, self.cluster.meta().access()) {
+            return refusal;
+        }
         let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
         match path.as_slice() {
             ["api", rest @ ..] => {

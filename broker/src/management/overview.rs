@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use super::{Management, attention, rates, values};
+use super::{Management, attention, authority::Authority, rates, values};
 use crate::{
     RABBITMQ_VERSION,
     amqp::AmqpConfig,
@@ -15,11 +15,19 @@ impl<P: Platform> Management<P> {
         self.cluster.meta().cluster().map_or_else(|| "warren".to_owned(), |name| format!("warren-{name:016x}"))
     }
 
-    pub(super) async fn overview(&self) -> Json {
+    pub(super) async fn overview(&self, by: &Authority) -> Json {
         let view = self.view_of_nodes().await;
-        let queues = self.queues_seen(&view, None, None).await;
-        let sum = rates::sum(queues.iter());
-        let connections = || view.reports.values().flat_map(|report| &report.connections);
+        let mut queues = self.queues_seen(&view, None, None).await;
+        let sees = |item: &Json| by.sees(item, self.cluster.meta().access());
+        let counts = |item: &Json| by.monitors() || sees(item);
+        queues.retain(counts);
+        let (sum, queue_count) = (rates::sum(queues.iter()), queues.len());
+        // A monitor gets the totals of all virtual hosts, but not the names of their queues.
+        queues.iter_mut().filter(|queue| !sees(queue)).for_each(|queue| queue["name"] = "(hidden)".into());
+        let connections = || {
+            let all = view.reports.values().flat_map(|report| &report.connections);
+            all.filter(|connection| by.monitors() || connection.user == by.user)
+        };
         let channels: usize = connections().map(|connection| connection.channels.len()).sum();
         let node = self.cluster.session().node.to_string();
         let listeners = self.listens.iter().filter_map(|address| address.rsplit_once(':')).map(|(host, port)| {
@@ -34,7 +42,7 @@ impl<P: Platform> Management<P> {
             "queue_totals": sum,
             "object_totals": {
                 "channels": channels, "connections": connections().count(), "consumers": sum["consumers"],
-                "exchanges": self.exchanges(None).len(), "queues": queues.len(),
+                "exchanges": self.exchanges(None).into_iter().filter(counts).count(), "queues": queue_count,
             },
             "message_stats": sum["message_stats"],
             "listeners": listeners.collect::<Vec<_>>(),

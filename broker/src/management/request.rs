@@ -1,9 +1,9 @@
 //! What is asked for, and by whom.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use http_body_util::{BodyExt, Limited};
+use http_body_util::BodyExt;
 use hyper::{
     HeaderMap, Method, Request, Uri,
     body::{Bytes, Incoming},
@@ -16,6 +16,8 @@ use serde_json::Value as Json;
 use super::{
     answer::Answer,
     authority::{ADMINISTRATOR, Authority},
+    budget::{Budget, JsonCost, Reservation},
+    rights,
 };
 use crate::{
     amqp::{GUEST_IS_LOCAL, Server},
@@ -28,8 +30,8 @@ const BODY_MAX: usize = 64 << 20;
 /// Who asks by `warren ctl`. The broker has no such user, and so none whose permissions are fewer.
 const OPERATOR: &str = "warren ctl";
 
-/// What is answered to anybody: metrics as RabbitMQ's exporter does, and whether the node is well.
-const OPEN_TO_ALL: [&str; 2] = ["metrics", "health"];
+/// How long to wait for current metadata before a request is refused.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Asked {
     pub(super) method: Method,
@@ -37,6 +39,8 @@ pub(super) struct Asked {
     pub(super) path: Vec<String>,
     pub(super) query: BTreeMap<String, String>,
     body: Bytes,
+    /// Covers the body and its parsed form.
+    _memory: Option<Reservation>,
     pub(super) by: Authority,
 }
 
@@ -46,6 +50,7 @@ impl Asked {
     pub(super) async fn read(
         request: Request<Incoming>,
         server: &Server<impl Platform>,
+        budget: &Budget,
         peer: &str,
     ) -> Result<Self, Answer> {
         let (path, mut query) = read_uri(request.uri())?;
@@ -53,7 +58,7 @@ impl Asked {
         if let Some(reason) = request.headers().get("x-reason").and_then(|reason| reason.to_str().ok()) {
             query.entry("reason".to_owned()).or_insert_with(|| reason.to_owned());
         }
-        let open = path.first().is_some_and(|first| OPEN_TO_ALL.contains(&first.as_str()));
+        let open = rights::is_public(&path);
         let by = match credentials(request.headers()) {
             Some((name, _)) if !server.lets_in(&name, peer) => {
                 tracing::warn!("{peer}: login as '{name}' by HTTP refused: {GUEST_IS_LOCAL}");
@@ -74,11 +79,28 @@ impl Asked {
         if changes && is_from_elsewhere(request.headers()) {
             return Err(Answer::forbidden("another site's page asks for a change"));
         }
-        // Whoever is nobody in particular has nothing to say.
-        let most = if by.user.is_empty() { 0 } else { BODY_MAX };
-        let body = Limited::new(request.into_body(), most).collect().await;
-        let body = body.map_err(|_| Answer::bad_request("the body is cut short, or longer than 64 MiB"))?.to_bytes();
-        Ok(Self { method, path, query, body, by })
+        let cluster = &server.cluster;
+        let check = || rights::check(&by, &method, &path, cluster.meta().access());
+        if check().is_err_and(|refusal| refusal.status == hyper::StatusCode::UNAUTHORIZED) {
+            // The permission may have been granted through another node a moment ago.
+            tokio::select! {
+                biased;
+                () = cluster.catch_up() => {}
+                () = cluster.platform().sleep(CATCH_UP_TIMEOUT) => {}
+            }
+        }
+        check()?;
+        let mut memory = budget.reservation();
+        let body = if changes { read_body(request.into_body(), &mut memory).await } else { Ok(Bytes::new()) };
+        Ok(Self { method, path, query, body: body?, _memory: Some(memory), by })
+    }
+
+    pub(super) fn is_import(&self) -> bool {
+        self.method == Method::POST && self.path.get(1).is_some_and(|kind| kind == "definitions")
+    }
+
+    pub(super) fn body(&self) -> &[u8] {
+        &self.body
     }
 
     /// What somebody asks who knows the cluster's secret, and so may do everything.
@@ -87,7 +109,7 @@ impl Asked {
         let (path, query) = read_uri(&path.parse().map_err(|error: InvalidUri| wrong(error.to_string()))?)?;
         let method = method.parse().map_err(|error: InvalidMethod| wrong(error.to_string()))?;
         let by = Authority { user: OPERATOR.to_owned(), tags: vec![ADMINISTRATOR.to_owned()] };
-        Ok(Self { method, path, query, body: body.into(), by })
+        Ok(Self { method, path, query, body: body.into(), _memory: None, by })
     }
 
     /// The body, which may be left out.
@@ -105,7 +127,7 @@ impl Asked {
     pub(super) fn with(&self, body: &Json) -> Self {
         let by = Authority { user: self.by.user.clone(), tags: self.by.tags.clone() };
         let body = body.to_string().into();
-        Self { method: self.method.clone(), path: Vec::new(), query: BTreeMap::new(), body, by }
+        Self { method: self.method.clone(), path: Vec::new(), query: BTreeMap::new(), body, _memory: None, by }
     }
 
     /// Whether a flag of the query is set.
@@ -114,13 +136,38 @@ impl Asked {
     }
 }
 
+/// Reads a body within the memory budget.
+async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes, Answer> {
+    let (mut kept, mut cost, mut length) = (Ok(Vec::new()), JsonCost::default(), 0);
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|_| Answer::bad_request("the body is cut short"))?;
+        let Some(chunk) = frame.data_ref() else { continue };
+        length += chunk.len();
+        if length > BODY_MAX {
+            return Err(Answer::bad_request("the body is longer than 64 MiB"));
+        }
+        // After a refusal the rest is discarded: most clients read no response until they have sent everything.
+        let Ok(bytes) = &mut kept else { continue };
+        match memory.grow(cost.of(chunk)) {
+            Ok(()) => bytes.extend_from_slice(chunk),
+            Err(refusal) => kept = Err(refusal),
+        }
+    }
+    kept.map(Bytes::from)
+}
+
 /// The parts of a path, decoded, and the query.
 fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), Answer> {
     let decoded = |part: &str| percent_decode_str(part).decode_utf8().map(|part| part.into_owned());
     let parts = uri.path().split('/').filter(|part| !part.is_empty());
     let path: Result<_, _> = parts.map(decoded).collect();
     let query = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-    Ok((path.map_err(|_| Answer::bad_request("the path is not UTF-8"))?, query))
+    let path: Vec<String> = path.map_err(|_| Answer::bad_request("the path is not UTF-8"))?;
+    // In every route that has a virtual host, it is the third segment. A zero byte ends its name in the metadata.
+    if path.get(2).is_some_and(|segment| segment.contains('\0')) {
+        return Err(Answer::bad_request("the name of a virtual host or user cannot contain a zero byte"));
+    }
+    Ok((path, query))
 }
 
 /// The name and password of whoever asks (HTTP Basic).

@@ -30,6 +30,7 @@ const ALGORITHMS: [(Hashing, &str); 3] = [
 ];
 
 /// A user as a request or a file of definitions describes one.
+#[derive(Clone)]
 pub(super) enum Described {
     /// With a password that is stored already.
     Stored(User),

@@ -272,7 +272,7 @@ fn set<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
 
 fn fits(pattern: &str, name: &str) -> bool {
     let pattern = if pattern.is_empty() { "^$" } else { pattern };
-    super::compile_pattern(pattern).is_ok_and(|pattern| pattern.is_match(name).unwrap_or(false))
+    super::pattern::is_match(pattern, name)
 }
 
 #[cfg(test)]

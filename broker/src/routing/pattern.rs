@@ -1,11 +1,39 @@
 //! Patterns of policies and permissions. They are written for RabbitMQ, whose regular expressions are PCRE's.
 
-use fancy_regex::Regex;
+use std::{cell::RefCell, collections::BTreeMap};
+
+use fancy_regex::{Regex, RegexBuilder};
+
+/// A match is abandoned after this many backtracking steps, and counts as no match. A pattern with quadratic cost
+/// needs a third of this on the longest name. Patterns without look-around or backreferences never backtrack.
+const BACKTRACK_STEPS_MAX: usize = 100_000;
+
+/// How many compiled patterns are cached.
+const CACHED_MAX: usize = 1024;
+
+thread_local! {
+    /// A cache of a pure function, so nodes that share a thread in a simulation cannot affect each other through it.
+    static COMPILED: RefCell<BTreeMap<String, Option<Regex>>> = RefCell::default();
+}
 
 /// # Errors
 /// If it is no regular expression.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
-    Regex::new(pattern).or_else(|_| Regex::new(&rewritten(pattern))).map_err(|error| error.to_string())
+    let build = |pattern: &str| RegexBuilder::new(pattern).backtrack_limit(BACKTRACK_STEPS_MAX).build();
+    build(pattern).or_else(|_| build(&rewritten(pattern))).map_err(|error| error.to_string())
+}
+
+/// Whether `pattern` is valid and is found in `name`.
+pub(super) fn is_match(pattern: &str, name: &str) -> bool {
+    COMPILED.with_borrow_mut(|compiled| {
+        if !compiled.contains_key(pattern) {
+            if compiled.len() >= CACHED_MAX {
+                compiled.clear();
+            }
+            compiled.insert(pattern.to_owned(), compile_pattern(pattern).ok());
+        }
+        compiled[pattern].as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+    })
 }
 
 /// Whether nodes before [`crate::level::WIDER_POLICIES`] cannot read it.
@@ -39,6 +67,13 @@ fn rewritten(pattern: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn exponential_backtracking_is_abandoned_and_quadratic_is_not() {
+        let exponential = compile_pattern(r"^([a-z]+\.?)+(?<!\.dlq)$").expect("it is valid");
+        assert!(exponential.is_match(&format!("{}_", "a".repeat(17))).is_err());
+        assert!(is_match(r"a*(?<!b)c|(?<=a)d$", &format!("{}d", "a".repeat(254))));
+    }
 
     #[test]
     fn what_pcre_takes_literally_is_taken_so() {

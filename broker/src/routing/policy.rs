@@ -1,6 +1,9 @@
 //! Policies: what an operator says about queues and exchanges by their names, beside what applications declared.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use fancy_regex::Regex;
 use serde::{Deserialize, Serialize};
@@ -74,6 +77,15 @@ const LIMITS: [&str; 5] = ["message-ttl", "expires", "max-length", "max-length-b
 /// How RabbitMQ is to mirror classic queues. Every durable queue has replicas here.
 const MIRRORING: &str = "ha-";
 
+/// Accepted from RabbitMQ 4 in either kind of policy. It has no effect: only an operator changes a queue's members.
+const TARGET_GROUP_SIZE: &str = "target-group-size";
+
+/// The cache of matches is emptied at this size, since deleted queues stay in it.
+const MATCHES_MAX: usize = 1 << 17;
+
+/// The winning policy by: operator policy or not, kind of object, and full name.
+type Matches = BTreeMap<(bool, u8, String), Option<PolicyKey>>;
+
 impl Policy {
     /// What a node must understand to follow it: see [`level`].
     pub(super) fn level(&self) -> u32 {
@@ -92,7 +104,10 @@ impl Policy {
         }
         for (key, value) in &self.definition {
             let wrong = match key.as_str() {
-                _ if operator && !LIMITS.contains(&key.as_str()) => Some("not for operator policies".to_owned()),
+                TARGET_GROUP_SIZE => value.as_integer().is_none().then(|| format!("'{value}' is not a whole number")),
+                key if operator && key != "overflow" && !LIMITS.contains(&key) => {
+                    Some("not for operator policies".to_owned())
+                }
                 ALTERNATE_EXCHANGE => value.as_text().is_none().then(|| format!("'{value}' is not a text")),
                 key if DECLARED_ONLY.contains(&key) => Some("only a declaration can say so".to_owned()),
                 key if key.starts_with(MIRRORING) => None,
@@ -114,6 +129,8 @@ pub struct Policies {
     hash: u64,
     /// The highest of their levels.
     level: u32,
+    /// Replaced whenever a policy changes.
+    matches: Arc<Mutex<Matches>>,
 }
 
 impl Policies {
@@ -165,6 +182,7 @@ impl Policies {
     }
 
     fn rehash(&mut self) {
+        self.matches = Arc::default();
         let bytes = postcard::to_stdvec(&self.saved()).expect("maps, strings and integers always encode");
         self.hash = if self.all.is_empty() { 0 } else { xxh3_64(&bytes) };
         self.level = self.iter().map(|(_, policy)| policy.level()).max().unwrap_or(0);
@@ -172,6 +190,19 @@ impl Policies {
 
     /// The policy that counts for something called `name`: an operator's, or the other kind.
     fn matching(&self, operator: bool, vhost: &str, name: &str, kind: AppliesTo) -> Option<(&str, &Policy)> {
+        if self.all.is_empty() {
+            return None;
+        }
+        let mut matches = self.matches.lock().unwrap_or_else(PoisonError::into_inner);
+        if matches.len() >= MATCHES_MAX {
+            matches.clear();
+        }
+        let cached = matches.entry((operator, kind as u8, format!("{vhost}\0{name}")));
+        let key = cached.or_insert_with(|| self.search(operator, vhost, name, kind).cloned()).as_ref()?;
+        self.all.get_key_value(key).map(|(key, (policy, _))| (key.name.as_str(), policy))
+    }
+
+    fn search(&self, operator: bool, vhost: &str, name: &str, kind: AppliesTo) -> Option<&PolicyKey> {
         let fits = |(key, (policy, pattern)): &(&PolicyKey, &(Policy, Regex))| {
             key.operator == operator
                 && key.vhost == vhost
@@ -184,7 +215,7 @@ impl Policies {
                 if next.1.0.priority > best.1.0.priority { next } else { best }
             },
         );
-        best.map(|(key, (policy, _))| (key.name.as_str(), policy))
+        best.map(|(key, _)| key)
     }
 
     /// The names of the policy and the operator's policy that count for a queue.

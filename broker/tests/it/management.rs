@@ -1,5 +1,9 @@
 //! The HTTP API of three nodes in memory: whichever is asked answers for all of them.
 
+mod import;
+mod limits;
+mod rights;
+
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
 use amq_protocol::protocol::{AMQPClass, basic, connection, queue};
@@ -53,6 +57,10 @@ impl Cluster {
 }
 
 fn with_cluster<F: Future<Output = ()>>(test: impl FnOnce(Cluster) -> F) {
+    with_configured_cluster(|_| {}, test);
+}
+
+fn with_configured_cluster<F: Future<Output = ()>>(configure: fn(&mut Config), test: impl FnOnce(Cluster) -> F) {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().expect("a runtime");
     tokio::task::LocalSet::new().block_on(&runtime, async {
@@ -62,6 +70,7 @@ fn with_cluster<F: Future<Output = ()>>(test: impl FnOnce(Cluster) -> F) {
         for node in NODES {
             let mut config = Config::new(node, format!("{node}:5672"), peers.clone());
             config.http = Some(Http { address: format!("{node}:http"), required: true, secure: false });
+            configure(&mut config);
             let platform = MemoryPlatform::new(node, world.clone(), MemoryDisk::default());
             nodes.push(platform.clone());
             platform.clone().spawn("node", async move {

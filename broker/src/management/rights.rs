@@ -1,0 +1,107 @@
+//! The one table of which user may call which HTTP route. A route that is not in it is refused.
+//!
+//! The rules are those of RabbitMQ 4. `tests/data/http-rights/rabbitmq.txt` has its recorded answers.
+
+use hyper::Method;
+
+use self::Role::{Administrator, Anyone, Login, Management, Monitoring, Policymaker};
+use super::{answer::Answer, authority::Authority};
+use crate::routing::Access;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// No login is needed.
+    Anyone,
+    /// Any user, with or without tags.
+    Login,
+    Management,
+    Policymaker,
+    Monitoring,
+    Administrator,
+}
+
+/// Methods, role and paths. In a path, `*` is any segment and `..` any remainder. `<visible>` is a virtual host in
+/// which the user has permissions, or any for an administrator. `<permitted>` needs permissions for every user.
+///
+/// Handlers also apply the user's configure, write and read permissions, and filter lists by [`Authority::sees`].
+const ROUTES: &[(&str, Role, &str)] = &[
+    ("GET", Anyone, "metrics metrics/per-object health/live health/ready"),
+    ("GET", Login, "/ console.css console.js"),
+    ("GET", Management, "api/overview api/whoami api/cluster-name api/extensions api/feature-flags api/vhosts"),
+    ("GET", Management, "api/health/checks/.. api/healthchecks/node api/aliveness-test/<permitted>"),
+    ("GET", Management, "api/queues api/queues/<visible> api/queues/<visible>/* api/queues/<visible>/*/bindings"),
+    ("GET", Management, "api/exchanges api/exchanges/<visible> api/exchanges/<visible>/*"),
+    ("GET", Management, "api/exchanges/<visible>/*/bindings/*"),
+    ("GET", Management, "api/bindings api/bindings/<visible> api/bindings/<visible>/e/.."),
+    ("GET", Management, "api/connections api/connections/* api/connections/*/channels api/channels api/channels/*"),
+    ("GET", Management, "api/vhosts/<visible>/connections api/consumers api/consumers/*"),
+    ("GET", Management, "api/policies api/policies/<visible> api/operator-policies api/operator-policies/<visible>"),
+    ("GET", Management, "api/vhost-limits api/vhost-limits/<visible> api/user-limits api/user-limits/*"),
+    ("PUT DELETE", Management, "api/queues/<permitted>/* api/exchanges/<permitted>/*"),
+    ("POST", Management, "api/queues/<permitted>/*/get api/exchanges/<permitted>/*/publish"),
+    ("POST DELETE", Management, "api/bindings/<permitted>/e/.."),
+    ("DELETE", Management, "api/queues/<permitted>/*/contents api/connections/*"),
+    ("GET PUT DELETE", Policymaker, "api/policies/<visible>/* api/parameters/*/<visible>/* api/global-parameters/*"),
+    ("GET", Policymaker, "api/parameters api/parameters/* api/parameters/*/<visible> api/global-parameters"),
+    ("GET", Monitoring, "api/nodes api/nodes/*"),
+    ("GET POST", Administrator, "api/definitions api/definitions/*"),
+    ("GET PUT DELETE", Administrator, "api/vhosts/* api/users/* api/operator-policies/*/*"),
+    ("GET PUT DELETE", Administrator, "api/permissions/*/* api/topic-permissions/*/*"),
+    ("GET", Administrator, "api/users api/permissions api/users/*/permissions api/vhosts/*/permissions"),
+    ("GET", Administrator, "api/topic-permissions api/users/*/topic-permissions api/vhosts/*/topic-permissions"),
+    ("DELETE", Administrator, "api/topic-permissions/*/*/*"),
+    ("PUT DELETE", Administrator, "api/vhost-limits/*/* api/user-limits/*/*"),
+    ("PUT", Administrator, "api/cluster-name"),
+    ("POST", Administrator, "api/users/bulk-delete api/users/*/authenticate api/rebalance/queues"),
+    ("POST", Administrator, "api/nodes/*/drain api/nodes/*/revive api/queues/*/*/leader"),
+];
+
+/// # Errors
+/// 404 for a route that is not in the table, 401 if the user may not call it.
+pub(super) fn check(by: &Authority, method: &Method, path: &[String], access: &Access) -> Result<(), Answer> {
+    let method = if method == Method::HEAD { "GET" } else { method.as_str() };
+    let rows = ROUTES.iter().filter(|(methods, ..)| methods.split(' ').any(|listed| listed == method));
+    let mut routes = rows.flat_map(|(_, role, patterns)| patterns.split(' ').map(move |pattern| (*role, pattern)));
+    let (role, pattern) = routes.find(|(_, pattern)| matches(pattern, path)).ok_or_else(Answer::not_found)?;
+    let (allowed, reason) = match role {
+        Anyone | Login => (true, ""),
+        _ if !by.has(&["management", "monitoring", "policymaker"]) => (false, "Not management user"),
+        Management => (true, ""),
+        Policymaker => (by.has(&["policymaker"]), "Not policymaker user"),
+        Monitoring => (by.monitors(), "Not monitor user"),
+        Administrator => (by.is_administrator(), "Not administrator user"),
+    };
+    if !allowed {
+        return Err(Answer::not_authorised(reason));
+    }
+    for (expected, vhost) in segments(pattern).zip(path) {
+        let needs_permission = expected == "<permitted>" || expected == "<visible>" && !by.is_administrator();
+        if needs_permission && !access.may_enter(&by.user, vhost) {
+            return Err(Answer::not_authorised("User not authorised to access virtual host"));
+        }
+    }
+    Ok(())
+}
+
+/// Whether the path is served without a login.
+pub(super) fn is_public(path: &[String]) -> bool {
+    let public = ROUTES.iter().filter(|(_, role, _)| *role == Anyone);
+    public.flat_map(|(.., patterns)| patterns.split(' ')).any(|pattern| matches(pattern, path))
+}
+
+fn segments(pattern: &str) -> impl Iterator<Item = &str> {
+    pattern.split('/').filter(|segment| !segment.is_empty())
+}
+
+fn matches(pattern: &str, path: &[String]) -> bool {
+    let mut given = path.iter();
+    for expected in segments(pattern) {
+        if expected == ".." {
+            return true;
+        }
+        if !given.next().is_some_and(|segment| expected.starts_with(['*', '<']) || segment == expected) {
+            return false;
+        }
+    }
+    given.next().is_none()
+}
