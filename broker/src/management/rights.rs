@@ -20,7 +20,9 @@ enum Role {
     Administrator,
 }
 
-/// Methods, role and paths. In a path, `*` is any segment and `..` any remainder. `<visible>` is a virtual host in
+/// Methods, role and paths; the first match counts.
+///
+/// In a path, `*` is any segment and `..` any remainder. `<visible>` is a virtual host in
 /// which the user has permissions, or any for an administrator. `<permitted>` needs permissions for every user.
 ///
 /// Handlers also apply the user's configure, write and read permissions, and filter lists by [`Authority::sees`].
@@ -43,6 +45,8 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("DELETE", Management, "api/queues/<permitted>/*/contents api/connections/*"),
     ("GET PUT DELETE", Policymaker, "api/policies/<visible>/* api/parameters/*/<visible>/* api/global-parameters/*"),
     ("GET", Policymaker, "api/parameters api/parameters/* api/parameters/*/<visible> api/global-parameters"),
+    // It names queues of every virtual host.
+    ("GET", Administrator, "api/nodes/here"),
     ("GET", Monitoring, "api/nodes api/nodes/*"),
     ("GET POST", Administrator, "api/definitions api/definitions/*"),
     ("GET PUT DELETE", Administrator, "api/vhosts/* api/users/* api/operator-policies/*/*"),

@@ -17,7 +17,8 @@ const WARREN_ONLY: &str = r#"POST nodes/n9/drain => 401 401 401 401 401 401 401 
 POST nodes/n9/revive => 401 401 401 401 401 401 401 400
 POST queues/home-vhost/q/leader {} => 401 401 401 401 401 401 401 400
 POST users/spare/authenticate {"password":"secret"} => 401 401 401 401 401 401 401 ok
-GET nodes/here => 401 401 401 401 401 ok ok ok
+PUT queues/foreign-vhost/local {"durable":false} => 401 401 401 401 401 401 401 401
+GET nodes/here => 401 401 401 401 401 401 401 ok
 PATCH queues/home-vhost/q => 404 404 404 404 404 404 404 404"#;
 
 /// Warren's answer, given RabbitMQ's. `docs/warren/http-rights.md` explains the differences.
@@ -33,6 +34,7 @@ fn expected<'a>(request: &str, user: &str, recorded: &'a str) -> &'a str {
         _ if missing_check => "404",
         "401" => "401",
         "500" => "404",
+        _ if request == "GET queues/missing" && user != "administrator" => "401",
         _ if is_parameter && is(&["PUT", "DELETE"]) => "400",
         _ if is(&["GET vhost-limits/foreign"]) && user != "administrator" => "401",
         _ if is_parameter => "ok",
