@@ -27,7 +27,8 @@ impl<P: Platform> Inner<P> {
         }
         let mut found = false;
         let unwatched = self.platform.sabotaged(Sabotage::DueUnwatched);
-        for (&group, queue) in self.queues.borrow_mut().iter_mut() {
+        self.queues.borrow_mut().activate_due(now);
+        for (&group, queue) in self.queues.borrow_mut().active_mut() {
             if unwatched && queue.state.rules().waits() {
                 continue;
             }
@@ -53,7 +54,7 @@ impl<P: Platform> Cluster<P> {
     pub(crate) fn queues_with_dead_letters(&self) -> Vec<GroupId> {
         let mut groups: Vec<GroupId> = self.inner.transient.borrow().with_letters().map(|(group, ..)| group).collect();
         let queues = self.inner.queues.borrow();
-        let replicated = queues.iter().filter(|(_, queue)| queue.state.has_dead_letters()).map(|(group, _)| *group);
+        let replicated = queues.active().filter(|(_, queue)| queue.state.has_dead_letters()).map(|(group, _)| *group);
         groups.extend(replicated.filter(|group| self.inner.leads(*group)));
         groups
     }
@@ -77,7 +78,7 @@ impl<P: Platform> Cluster<P> {
         for (group, name, state) in inner.transient.borrow().with_letters() {
             awaited.extend(youngest(&name, state).map(|number| (group, number)));
         }
-        for (&group, queue) in inner.queues.borrow().iter().filter(|(_, queue)| queue.state.has_dead_letters()) {
+        for (&group, queue) in inner.queues.borrow().active().filter(|(_, queue)| queue.state.has_dead_letters()) {
             let number = self.meta().queue_of(group).and_then(|(name, _)| youngest(name, &queue.state));
             awaited.extend(number.map(|number| (group, number)));
         }

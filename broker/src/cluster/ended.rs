@@ -21,7 +21,7 @@ impl<P: Platform> Inner<P> {
         }
         let ended: Vec<GroupId> = {
             let queues = self.queues.borrow();
-            let ended = queues.iter().filter(|(_, queue)| queue.state.has_ended() && !queue.state.has_dead_letters());
+            let ended = queues.active().filter(|(_, queue)| queue.state.has_ended() && !queue.state.has_dead_letters());
             let ended = ended.filter(|(group, _)| self.leads(**group));
             ended.map(|(group, _)| *group).collect()
         };

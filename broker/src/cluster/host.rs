@@ -136,6 +136,8 @@ impl<P: Platform> Host for ClusterHost<P> {
         if !inner.platform.sabotaged(Sabotage::HeirUnwoken) {
             inner.died.notify_waiters();
         }
+        // A new leader checks the queue's policies and expiries at its next tick.
+        inner.queues.borrow_mut().activate(group);
         // The leader before may have lost what it was given.
         inner.propose_again(group);
     }
@@ -168,12 +170,12 @@ impl<P: Platform> Host for ClusterHost<P> {
                 commands.push((GroupId::META, encode(session, &gathered)));
             }
         }
-        for (&group, queue) in inner.queues.borrow_mut().iter_mut() {
+        for (&group, queue) in inner.queues.borrow_mut().active_mut() {
             // Without a leader nobody takes them; they go out when there is one.
-            if !leaders.contains_key(&group) {
+            if !queue.pending.may_propose() || !leaders.contains_key(&group) {
                 continue;
             }
-            let short = queue.pending.may_propose() && inner.platform.chance(Chaos::CommandShort);
+            let short = inner.platform.chance(Chaos::CommandShort);
             let gathered = match short {
                 true => queue.pending.gather_by(1 + (inner.platform.random() % SHORT_COMMAND_MAX) as usize, now),
                 false => queue.pending.gather(now),
@@ -202,6 +204,10 @@ impl<P: Platform> Host for ClusterHost<P> {
         self.inner.room.messages_max()
     }
 
+    fn can_lead(&self) -> bool {
+        !self.inner.leaving.get()
+    }
+
     fn tick(&self) {
         let inner = &self.inner;
         let now = inner.platform.now();
@@ -210,7 +216,7 @@ impl<P: Platform> Host for ClusterHost<P> {
             return;
         }
         let mut stuck = inner.meta.borrow_mut().pending.rewind_if_stuck(now);
-        for queue in inner.queues.borrow_mut().values_mut() {
+        for (_, queue) in inner.queues.borrow_mut().active_mut() {
             if tamper::first_batch_lost(&inner.platform, queue) {
                 continue;
             }
@@ -228,6 +234,7 @@ impl<P: Platform> Host for ClusterHost<P> {
         inner.bury_ended();
         inner.keep_memory();
         inner.heed_veto();
+        inner.queues.borrow_mut().retire(|group| inner.leads(group));
     }
 }
 

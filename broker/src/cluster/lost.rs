@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::{Inner, OPERATION_BYTES};
 use crate::{
     platform::{Chaos, GroupId, NodeId, Platform, Sabotage},
-    queue::Operation,
+    queue::{Operation, QueueState},
     routing::MetaOperation,
     session::Session,
 };
@@ -38,10 +38,13 @@ impl<P: Platform> Inner<P> {
             return;
         }
         let (mut found, mut named) = (false, BTreeSet::new());
-        for (&group, queue) in self.queues.borrow_mut().iter_mut() {
-            if !self.leads(group) {
-                continue;
-            }
+        let mut queues = self.queues.borrow_mut();
+        let holds_for_silent = |state: &QueueState| {
+            state.sessions().iter().any(|(session, _)| silent(session.node) && state.holds_for(session))
+        };
+        let affected = queues.iter().filter(|(group, queue)| self.leads(**group) && holds_for_silent(&queue.state));
+        for group in affected.map(|(group, _)| *group).collect::<Vec<_>>() {
+            let queue = queues.get_mut(&group).expect("listed a moment ago");
             for (lost, _) in queue.state.sessions().iter() {
                 let told = |operation: &Operation| *operation == Operation::GiveUp { lost };
                 let overlooked = self.platform.sabotaged(Sabotage::OnlyConsumersLost)
@@ -84,7 +87,8 @@ impl<P: Platform> Inner<P> {
     fn suspect(&self) -> Option<NodeId> {
         let members: Vec<NodeId> = self.meta.borrow().state.members().collect();
         let others: Vec<NodeId> = members.into_iter().filter(|node| *node != self.session.node).collect();
-        let leads = self.queues.borrow().keys().any(|group| self.leads(*group));
+        let leads =
+            self.leaders.borrow().iter().any(|(group, leader)| *leader == self.session.node && *group != GroupId::META);
         let suspected = leads && !others.is_empty() && self.platform.chance(Chaos::NodeSuspected);
         suspected.then(|| others[(self.platform.random() % others.len() as u64) as usize])
     }

@@ -25,6 +25,7 @@ mod numbers;
 mod pending;
 mod policies;
 mod private;
+mod replicas;
 mod room;
 mod status;
 mod tamper;
@@ -50,6 +51,7 @@ pub use host::ClusterHost;
 use mail::Mail;
 use pending::Pending;
 pub(crate) use private::{GENERATED, REPLIES, is_private};
+use replicas::Replicas;
 use room::Room;
 pub(crate) use room::Shortage;
 pub use status::{LocalQueue, QueueStatus, Traffic};
@@ -131,7 +133,7 @@ struct Inner<P: Platform> {
     driver: DriverHandle,
     links: Links,
     meta: RefCell<Meta>,
-    queues: RefCell<BTreeMap<GroupId, Queue>>,
+    queues: RefCell<Replicas>,
     transient: RefCell<Transient>,
     mail: RefCell<Mail>,
     channels: RefCell<Channels>,
@@ -292,6 +294,9 @@ impl<P: Platform> Cluster<P> {
         let sequence = queue.pending.push(operation, bytes);
         inner.submitted(group, queue, (sequence, copy), channel.unwrap_or_default());
         drop(queues);
+        if !self.has_leader(group) {
+            inner.driver.wake(group);
+        }
         inner.flush();
         sequence
     }

@@ -18,7 +18,8 @@ impl<P: Platform> Inner<P> {
             let meta = &self.meta.borrow().state;
             let policies = meta.policies();
             let all = policies.hash();
-            for (&group, queue) in self.queues.borrow_mut().iter_mut() {
+            self.queues.borrow_mut().activate_for_policies(all);
+            for (&group, queue) in self.queues.borrow_mut().active_mut() {
                 if queue.ruled_by == Some(all) || !self.leads(group) {
                     continue;
                 }

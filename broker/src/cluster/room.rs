@@ -295,7 +295,7 @@ impl<P: Platform> Inner<P> {
         let queues = self.queues.borrow();
         let stored = queues.iter().filter(|(group, _)| !group.is_transient());
         let in_memory: u64 = stored.map(|(_, queue)| queue.state.bytes_in_memory()).sum();
-        let submitted: u64 = queues.values().map(|queue| queue.pending.bytes() as u64).sum();
+        let submitted: u64 = queues.active().map(|(_, queue)| queue.pending.bytes() as u64).sum();
         drop(queues);
         let (room, unused) = (pages.room(), free.saturating_sub(pages.unwritten_bytes() + in_memory));
         let left = unused.saturating_add(pages.spare_bytes()).saturating_sub(room.reserved_bytes());

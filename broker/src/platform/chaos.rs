@@ -70,6 +70,9 @@ points! {
     ResendEarly, "session.resend-early", 0.005, "operations are proposed again although none was lost";
     ReadShort, "amqp.read-short", 0.02, "a read from a client's stream ends early, in the middle of a frame or between two";
     ChannelLate, "channel.late", 0.003, "a channel is late to read the cluster's answers, and others overtake it";
+    // Hibernation.
+    HibernateEarly, "raft.hibernate-early", 0.1, "a group hibernates as soon as its replicas agree, without an idle period";
+    OpenedHibernating, "raft.opened-hibernating", 0.3, "a recovered group starts in hibernation, as on a node with thousands of queues";
 }
 
 impl Chaos {

@@ -95,5 +95,6 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let (index, term) = (snapshot.index, snapshot.term);
         self.platform.observe(Observation::Compacted { group: id, index, term });
         self.write_snapshot(id, snapshot);
+        self.count_log_bytes(id);
     }
 }

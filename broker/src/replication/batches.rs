@@ -65,6 +65,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.handle(id, ready)?;
             }
             self.compact_if_heavy(id);
+            self.count_log_bytes(id);
         }
         self.write_pages();
         if self.in_flight.is_empty() && (!self.gathering.records.is_empty() || self.gathering.tidies) {

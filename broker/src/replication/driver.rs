@@ -21,15 +21,18 @@ use crate::{
     platform::{Chaos, GroupId, LogIndex, NodeId, Observation, Platform, Sabotage},
     replication::{
         batches::{Batch, InFlight},
+        contacts::Contacts,
         detour::Detours,
         error::DriverError,
         forgetful,
         founding::Founding,
         group::{self, Group},
+        hibernation::Hibernation,
         host::{Host, OpenGroup, Recovered, ReplicationConfig},
         inputs::{DriverHandle, DriverInputs, Input},
         link::Links,
         paging::Transfers,
+        partial_partition::BetterConnected,
         tamper,
         transfer::{Early, promise},
         wire::{Frame, WireMessage},
@@ -72,7 +75,14 @@ pub struct Driver<P: Platform, H: Host> {
     /// Batches that the log is busy with, oldest first.
     pub(super) in_flight: VecDeque<InFlight>,
     pub(super) batches: mpsc::UnboundedSender<Vec<Record>>,
-    detours: Detours,
+    pub(super) detours: Detours,
+    pub(super) contacts: Contacts,
+    pub(super) hibernation: Hibernation,
+    pub(super) better_connected: BetterConnected,
+    /// The nodes of the cluster when the groups' members were last compared with them.
+    pub(super) cluster_members: BTreeSet<NodeId>,
+    /// Bytes of the entries that all groups keep in memory.
+    pub(super) log_bytes: u64,
     pub(super) handle: DriverHandle,
     pub(super) pages: Pages<P::Disk>,
     pub(super) transfers: Transfers,
@@ -116,6 +126,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         founding.replace(known);
         let (batches, log) = mpsc::unbounded_channel();
         platform.spawn("log", writer::run(platform.clone(), (wal, pages.clone()), log, handle.inputs.clone()));
+        let contacts = Contacts::new(config.node, platform.random(), config.election_ticks);
         Self {
             platform,
             config,
@@ -137,6 +148,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
             in_flight: VecDeque::new(),
             batches,
             detours: Detours::default(),
+            contacts,
+            hibernation: Hibernation::default(),
+            better_connected: BetterConnected::default(),
+            cluster_members: BTreeSet::new(),
+            log_bytes: 0,
             handle: handle.clone(),
             pages,
             transfers: Transfers::default(),
@@ -178,17 +194,30 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     fn take(&mut self, input: Input) -> Result<(), DriverError> {
         match input {
-            Input::Peer { from, group, message } => self.receive(from, group, *message),
-            Input::Probation { from, group, word } => self.hear(from, group, word),
+            Input::Peer { from, group, message } => {
+                self.contacts.note_traffic(from);
+                self.receive(from, group, *message);
+            }
+            Input::Probation { from, group, word } => {
+                self.wake(group);
+                self.hear(from, group, word);
+            }
+            Input::NodeHeartbeat { from, heartbeat } => self.contacts.record(from, heartbeat),
+            Input::Hibernation { from, group, message } => self.receive_hibernation(from, group, message),
+            Input::Wake(group) => self.wake(group),
             Input::Forwarded { group, command } => self.propose(group, command),
             Input::Mail { from, payload } => self.host.take_mail(from, &payload),
             Input::PageWanted { from, group, place } => self.send_page(from, group, place),
             Input::Page { from, group, place, contents, index } => self.take_page(from, group, place, contents, index),
             Input::PagesWritten => self.pages_written(),
             Input::Moving(peer) => {
+                self.contacts.note_traffic(peer);
                 self.moving.insert(peer);
             }
-            Input::Connected(peer) => self.host.connected(peer),
+            Input::Connected(peer) => {
+                self.schedule_dependents(peer);
+                self.host.connected(peer);
+            }
             Input::Disconnected(peer) => self.disconnected(peer),
             Input::Format(format) => self.gathering.records.push(Record::Format(format)),
             Input::Gone(peer) => self.succeed(peer),
@@ -224,10 +253,11 @@ impl<P: Platform, H: Host> Driver<P, H> {
             tracing::warn!(%from, group = %id, "dropped a message that contradicts itself");
             return;
         }
-        if !self.groups.contains_key(&id) {
-            self.early.keep(from, id, message);
+        let Some(group) = self.groups.get(&id) else { return self.early.keep(from, id, message) };
+        if group.is_late_answer(&message) {
             return;
         }
+        self.wake(id);
         if let Some(mut message) = self.await_pages(from, id, message) {
             self.admit_entries(id, &mut message);
             self.step(from, id, message);
@@ -257,6 +287,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Proposes a command of this node's session: here, or where the leader is. Without a leader it is dropped, and
     /// the session resends it when there is one.
     fn submit(&mut self, id: GroupId, command: Bytes) {
+        self.wake(id);
         let Some(group) = self.groups.get(&id) else { return };
         if group.leads() {
             self.propose(id, command);
@@ -268,6 +299,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     fn propose(&mut self, id: GroupId, command: Bytes) {
+        self.wake(id);
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.leads()) else { return };
         if let Err(error) = group.node.propose(Vec::new(), stamp(command, self.platform.wall())) {
             tracing::debug!(group = %id, %error, "a proposal was dropped");
@@ -318,6 +350,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.restore(id, snapshot)?;
         }
         let on_probation = self.begins_on_probation(id, recovered.as_ref().map(|group| group.hard_state.whole));
+        let is_recovered = recovered.is_some();
         let mut group = Group::open(&self.platform, &self.config, open, recovered, on_probation)
             .map_err(|source| DriverError::Raft { group: id, source })?;
         // Alone it needs nobody's vote, and nobody else would ever wake it.
@@ -329,7 +362,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         let applied = LogIndex(group.node.raft.raft_log.applied);
         self.tell_members(id, applied, group.members());
+        let can_wait = is_recovered && !on_probation && !campaign && !group.leads();
         self.groups.insert(id, group);
+        self.start_ticking(id, can_wait);
         self.look(id);
         for (from, message) in self.early.take(id) {
             self.receive(from, id, message);
@@ -342,22 +377,27 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.early.forget(id);
         self.transfers.forget(id);
         self.touched.remove(&id);
-        if self.groups.remove(&id).is_some() || dormant {
+        self.hibernation.forget(id);
+        let closed = self.groups.remove(&id);
+        self.log_bytes -= closed.as_ref().map_or(0, |group| group.log_bytes_counted);
+        if closed.is_some() || dormant {
             self.gathering.records.push(Record::Forget(id));
             self.platform.observe(Observation::GroupClosed { group: id });
         }
     }
 
     fn tick(&mut self) {
+        self.ticks += 1;
+        self.tick_contacts();
         let now = self.platform.now();
         if let Some(oldest) = self.in_flight.front_mut()
-            && !oldest.stalled
             && now.saturating_sub(oldest.since) > oldest.limit
             && !self.platform.sabotaged(Sabotage::StalledLeaderStays)
         {
-            oldest.stalled = true;
+            // A hibernating leader steps down only if it wakes during the stall.
+            let is_new = !mem::replace(&mut oldest.stalled, true);
             let led = self.led();
-            if !led.is_empty() {
+            if is_new && !led.is_empty() {
                 tracing::warn!(groups = led.len(), "the disk stalls: stepping down as leader");
             }
             self.step_down(led);
@@ -366,7 +406,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.step_down(tired);
         self.detours.tick(&self.links);
         let moving = mem::take(&mut self.moving);
-        let ids: Vec<GroupId> = self.groups.keys().copied().collect();
+        let ids: Vec<GroupId> = self.hibernation.awake.iter().copied().collect();
         for id in ids {
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
             if !moving.is_empty() {
@@ -377,7 +417,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
             if group.installing == 0 && group.probation.is_none() && tamper::tick(&self.platform, &mut group.node) {
                 self.look(id);
             }
+            self.watch_idleness(id);
         }
+        self.avoid_partial_partition();
         self.watch_probations();
         self.watch_transfers();
         self.bound_logs();
@@ -386,15 +428,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.host.tick();
     }
 
-    /// The groups that this node leads and that can do without it.
-    fn led(&self) -> Vec<GroupId> {
-        let led = self.groups.iter().filter(|(_, group)| group.leads() && !group.is_only_voter(self.config.node));
-        led.map(|(id, _)| *id).collect()
+    /// The awake groups that this node leads and that have other voters.
+    pub(super) fn led(&self) -> Vec<GroupId> {
+        let led = self.awake_groups().filter(|(_, group)| group.leads() && !group.is_only_voter(self.config.node));
+        led.map(|(id, _)| id).collect()
     }
 
     /// Gives up leadership. The role is laid down in the same term, as when a quorum is out of reach; the vote of the
     /// term stays spent.
-    fn step_down(&mut self, led: Vec<GroupId>) {
+    pub(super) fn step_down(&mut self, led: Vec<GroupId>) {
         for id in led {
             let raft = &mut self.groups.get_mut(&id).expect("listed a moment ago").node.raft;
             let term = raft.term;
@@ -411,6 +453,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.links.forget(id);
             self.host.leader_changed(id, change.leader, change.term);
         }
+        self.note_activity(id);
     }
 
     pub(super) fn send(&mut self, id: GroupId, messages: Vec<Message>) {

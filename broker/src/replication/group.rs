@@ -10,6 +10,7 @@ use crate::{
     platform::{GroupId, LogIndex, NodeId, Observation, Platform, RecoveredState, Term},
     replication::{
         election::Election,
+        hibernation::Activity,
         host::{Compaction, OpenGroup, ReplicationConfig},
         log::GroupLog,
         tamper,
@@ -56,6 +57,11 @@ pub(crate) struct Group {
     pub(crate) vouched: BTreeMap<NodeId, Vouched>,
     /// Where the log ended when this process found it.
     pub(crate) recovered_last: u64,
+    pub(super) activity: Activity,
+    /// The earliest tick for another attempt to transfer leadership because of a partial partition.
+    pub(super) next_transfer_tick: u64,
+    /// This group's share of [`super::Driver::log_bytes`].
+    pub(super) log_bytes_counted: u64,
     weight: Weight,
 }
 
@@ -121,6 +127,9 @@ impl Group {
             vouched: BTreeMap::new(),
             commit_told: commit,
             recovered_last,
+            activity: Activity::default(),
+            next_transfer_tick: 0,
+            log_bytes_counted: 0,
             weight,
         })
     }

@@ -73,6 +73,11 @@ pub trait Host: 'static {
         u64::MAX
     }
 
+    /// Whether other nodes may transfer leadership to this node unasked. False while it is drained or stopping.
+    fn can_lead(&self) -> bool {
+        true
+    }
+
     /// One tick has passed.
     fn tick(&self);
 }

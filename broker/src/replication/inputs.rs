@@ -8,6 +8,8 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     platform::{GroupId, NodeId, Term},
     replication::{
+        contacts::NodeHeartbeat,
+        hibernation::HibernationMessage,
         host::OpenGroup,
         membership::{MemberChange, Refusal},
         wire::{WireMessage, Word},
@@ -27,6 +29,17 @@ pub(crate) enum Input {
         group: GroupId,
         word: Word,
     },
+    NodeHeartbeat {
+        from: NodeId,
+        heartbeat: NodeHeartbeat,
+    },
+    Hibernation {
+        from: NodeId,
+        group: GroupId,
+        message: HibernationMessage,
+    },
+    /// A client waits for the group to elect a leader.
+    Wake(GroupId),
     Forwarded {
         group: GroupId,
         command: Bytes,
@@ -165,6 +178,11 @@ impl DriverHandle {
     /// Says that the host has commands to propose.
     pub fn flush(&self) {
         self.input(Input::Flush);
+    }
+
+    /// Wakes the group if it hibernates, because a client waits for its leader.
+    pub(crate) fn wake(&self, group: GroupId) {
+        self.input(Input::Wake(group));
     }
 
     /// Asks for a new snapshot of the group.

@@ -530,6 +530,8 @@ impl Links {
                     Frame::Raft { group, message } => driver.input(Input::Peer { from, group, message }),
                     Frame::Probation { group, word } => driver.input(Input::Probation { from, group, word }),
                     Frame::Propose { group, command } => driver.input(Input::Forwarded { group, command }),
+                    Frame::NodeHeartbeat(heartbeat) => driver.input(Input::NodeHeartbeat { from, heartbeat }),
+                    Frame::Hibernation { group, message } => driver.input(Input::Hibernation { from, group, message }),
                     Frame::Mail { payload } => driver.input(Input::Mail { from, payload }),
                     Frame::PageWanted { group, place } => driver.input(Input::PageWanted { from, group, place }),
                     Frame::Page { group, place, contents, index } => {

@@ -22,7 +22,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// To be called at each tick.
     pub(super) fn bound_logs(&mut self) {
         let most = self.host.memory_for_logs().max(self.config.compaction.bytes.saturating_mul(LOGS_MIN));
-        if self.groups.values().map(|group| group.node.store().bytes()).sum::<u64>() <= most {
+        if self.log_bytes <= most {
             return;
         }
         let mut held: u64 = self.groups.values().map(applied_bytes).sum();
@@ -50,7 +50,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.node.mut_store().cut_tail(u64::MAX, before / 2);
             held -= before - applied_bytes(group);
             self.shortened_last = id;
+            self.count_log_bytes(id);
         }
+    }
+
+    /// Updates the total size of the logs after the log of one group has changed.
+    pub(super) fn count_log_bytes(&mut self, id: GroupId) {
+        let Some(group) = self.groups.get_mut(&id) else { return };
+        let bytes = group.node.store().bytes();
+        self.log_bytes = self.log_bytes + bytes - std::mem::replace(&mut group.log_bytes_counted, bytes);
     }
 }
 

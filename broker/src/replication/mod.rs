@@ -11,6 +11,7 @@
 
 mod apply;
 mod batches;
+mod contacts;
 mod detour;
 mod driver;
 mod election;
@@ -18,6 +19,7 @@ mod error;
 mod forgetful;
 mod founding;
 mod group;
+mod hibernation;
 mod host;
 mod inputs;
 mod large;
@@ -27,6 +29,7 @@ mod membership;
 mod memory;
 mod operate;
 mod paging;
+mod partial_partition;
 mod probation;
 mod reconcile;
 mod room;

@@ -61,9 +61,20 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn operate(&mut self, Question { group: id, ask }: Question) {
         let links = self.links.clone();
         let heard = |node| heard_lately(&links, node);
+        if !matches!(ask, Ask::Status(_)) {
+            self.wake(id);
+        }
         let group = self.groups.get_mut(&id);
         match ask {
-            Ask::Status(answer) => drop(answer.send(group.map(|group| group.status()))),
+            Ask::Status(answer) => {
+                // A hibernating group that waits for its turn to wake still names the leader that it has lost.
+                let status = group.map(|group| {
+                    let status = group.status();
+                    let leader = status.leader.filter(|leader| !group.hibernates() || self.contacts.reaches(*leader));
+                    GroupStatus { leader, ..status }
+                });
+                answer.send(status).ok();
+            }
             Ask::Transfer(to, answer) => {
                 answer.send(group.ok_or(Refusal::NoGroup).and_then(|group| group.transfer(to, heard))).ok();
                 self.look(id);

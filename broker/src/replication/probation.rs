@@ -292,7 +292,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     fn on_probation(&self) -> Vec<GroupId> {
-        self.groups.iter().filter(|(_, group)| group.probation.is_some()).map(|(id, _)| *id).collect()
+        // A group on probation never hibernates.
+        self.awake_groups().filter(|(_, group)| group.probation.is_some()).map(|(id, _)| id).collect()
     }
 
     /// Asks for what is lacking, and ends probations that are over.

@@ -85,16 +85,21 @@ fn next_step(
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Takes the next step in every group that this node leads. To be called at each tick.
     pub(super) fn reconcile(&mut self) {
-        self.ticks += 1;
         if !self.ticks.is_multiple_of(TICKS_PER_LOOK) {
             return;
         }
         let wanted = self.host.members();
+        if wanted != self.cluster_members {
+            self.cluster_members.clone_from(&wanted);
+            self.schedule_wake(Group::leads);
+        }
         let links = self.links.clone();
         let heard = |node| heard_lately(&links, node);
-        let led: Vec<GroupId> = self.groups.iter().filter(|(_, group)| group.leads()).map(|(id, _)| *id).collect();
+        let led: Vec<GroupId> = self.awake_groups().filter(|(_, group)| group.leads()).map(|(id, _)| id).collect();
         for id in led {
-            let needed = if id == GroupId::META { self.in_queues() } else { BTreeSet::new() };
+            let Members { voters, learners } = self.groups[&id].members();
+            let has_removed = voters.iter().chain(learners).any(|node| !wanted.contains(node));
+            let needed = if id == GroupId::META && has_removed { self.in_queues() } else { BTreeSet::new() };
             let group = self.groups.get_mut(&id).expect("listed a moment ago");
             let all_vote = id == GroupId::META;
             let health = |node: NodeId| match group.caught_up(node, heard) {

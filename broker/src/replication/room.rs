@@ -10,7 +10,6 @@ use crate::{
     platform::{GroupId, Platform},
     replication::{
         driver::Driver,
-        group::Group,
         host::Host,
         wire::{MessageKind, WireMessage, entry_from_raft},
     },
@@ -46,7 +45,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn recount_room(&self) {
         let room = self.pages.room();
         if room.is_limited() {
-            let unapplied = self.groups.values().flat_map(Group::unapplied).map(|entry| entry.data.len() as u64);
+            let unapplied =
+                self.awake_groups().flat_map(|(_, group)| group.unapplied()).map(|entry| entry.data.len() as u64);
             let reserved = unapplied.sum::<u64>() + self.unwritten_bytes() + self.transfers.unwritten_bytes();
             room.recount(reserved, self.transfers.declined_bytes());
         }

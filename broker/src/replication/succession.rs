@@ -15,20 +15,27 @@ const NEXT: usize = 2;
 impl<P: Platform, H: Host> Driver<P, H> {
     /// Nobody listens any more where `peer` did.
     pub(super) fn succeed(&mut self, peer: NodeId) {
+        // Hibernating groups follow when they wake.
+        self.contacts.forget(peer);
         let led: Vec<GroupId> =
-            self.groups.iter().filter(|(_, group)| group.election.leader() == Some(peer)).map(|(id, _)| *id).collect();
+            self.awake_groups().filter(|(_, group)| group.election.leader() == Some(peer)).map(|(id, _)| id).collect();
         for id in led {
-            let group = self.groups.get_mut(&id).expect("listed a moment ago");
-            let Some(turn) = turn(&group.members().voters, peer, self.config.node, id) else { continue };
-            if group.installing > 0 || group.probation.is_some() {
-                continue;
-            }
-            // Without a leader it grants votes, which it would refuse for as long as it trusts one.
-            let raft = &mut group.node.raft;
-            raft.become_follower(raft.term, raft::INVALID_ID);
-            group.election.hasten(&mut group.node, FIRST + turn * NEXT);
-            self.look(id);
+            self.succeed_in(id, peer);
         }
+    }
+
+    /// Starts an early election in a group whose leader's process has exited.
+    pub(super) fn succeed_in(&mut self, id: GroupId, leader: NodeId) {
+        let group = self.groups.get_mut(&id).expect("the caller found the group open");
+        let Some(turn) = turn(&group.members().voters, leader, self.config.node, id) else { return };
+        if group.installing > 0 || group.probation.is_some() {
+            return;
+        }
+        // Without a leader it grants votes, which it would refuse for as long as it trusts one.
+        let raft = &mut group.node.raft;
+        raft.become_follower(raft.term, raft::INVALID_ID);
+        group.election.hasten(&mut group.node, FIRST + turn * NEXT);
+        self.look(id);
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn promise<P: Platform>(platform: &P, group: &mut Group, message: &Me
 }
 
 /// How many groups may have messages waiting, how many each, and how many bytes all of them together.
-const EARLY_GROUPS_MAX: usize = 256;
+const EARLY_GROUPS_MAX: usize = 16_384;
 const EARLY_MESSAGES_MAX: usize = 16;
 const EARLY_BYTES_MAX: usize = 16 << 20;
 

@@ -15,7 +15,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Term},
-    replication::{founding::Belongs, membership::MemberChange},
+    replication::{
+        contacts::NodeHeartbeat, founding::Belongs, hibernation::HibernationMessage, membership::MemberChange,
+    },
     storage::{DiskId, EntryKind, LogEntry, Members, PagePlace, Snapshot},
 };
 
@@ -105,6 +107,13 @@ pub(crate) enum Frame {
     /// About queues that live on one node. What is in it is none of replication's business.
     Mail {
         payload: Bytes,
+    },
+    /// Sent only to nodes of [`crate::level::HIBERNATION`].
+    NodeHeartbeat(NodeHeartbeat),
+    /// Sent only to nodes of [`crate::level::HIBERNATION`].
+    Hibernation {
+        group: GroupId,
+        message: HibernationMessage,
     },
 }
 
@@ -363,6 +372,8 @@ impl Frame {
             | Self::Probation { .. }
             | Self::PageWanted { .. }
             | Self::Removed
+            | Self::NodeHeartbeat(_)
+            | Self::Hibernation { .. }
             | Self::Operator { .. } => None,
         }
     }

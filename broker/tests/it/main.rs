@@ -3,6 +3,7 @@
 mod amqp_protocol;
 mod cluster;
 mod formats;
+mod hibernation;
 mod management;
 mod many_queues;
 mod memory;

@@ -44,6 +44,7 @@ pub(crate) struct MemoryPlatform {
     pub(crate) observed: Rc<RefCell<Vec<Observation>>>,
     /// Bytes of messages in memory, as the node said last.
     pub(crate) held: Rc<Cell<u64>>,
+    asked: Rc<RefCell<BTreeMap<Chaos, u64>>>,
 }
 
 impl MemoryPlatform {
@@ -51,8 +52,13 @@ impl MemoryPlatform {
     #[expect(clippy::disallowed_methods, reason = "this is the clock that Platform::now stands for")]
     pub(crate) fn new(node: NodeId, world: World, disk: MemoryDisk) -> Self {
         let random = Rc::new(Cell::new(node.0));
-        let (tasks, observed, held) = Default::default();
-        Self { node, world, disk, origin: Instant::now(), random, tasks, observed, held }
+        let (tasks, observed, held, asked) = Default::default();
+        Self { node, world, disk, origin: Instant::now(), random, tasks, observed, held, asked }
+    }
+
+    /// How often this process has passed the chaos point.
+    pub(crate) fn times_asked(&self, point: Chaos) -> u64 {
+        self.asked.borrow().get(&point).copied().unwrap_or(0)
     }
 
     /// Connects to `address` as soon as somebody listens there.
@@ -139,6 +145,7 @@ impl Platform for MemoryPlatform {
     }
 
     fn chance(&self, point: Chaos) -> bool {
+        *self.asked.borrow_mut().entry(point).or_default() += 1;
         point == Chaos::PagedEarly && self.world.paging.get()
     }
 

@@ -1,0 +1,50 @@
+//! Moves leadership away from a node that has lost a peer which another node still reaches.
+//!
+//! Raft keeps such a leader, because it still has a majority. But a node serves its clients from its own replica, so the
+//! clients of the lost peer would get no confirm and no delivery until the link is back.
+//!
+//! The new leader must reach every node that the old one reaches, and one more. So no client loses service by the move,
+//! and leadership cannot move in a circle.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    platform::{GroupId, NodeId, Platform},
+    replication::{driver::Driver, host::Host},
+};
+
+/// A transfer blocks proposals for up to an election timeout, so a failed one is retried only after this many timeouts.
+const RETRY_TIMEOUTS: u64 = 4;
+
+/// For each peer that is better connected than this node, the tick since which it has been.
+#[derive(Default)]
+pub(super) struct BetterConnected(BTreeMap<NodeId, u64>);
+
+impl<P: Platform, H: Host> Driver<P, H> {
+    /// Transfers the groups that this node leads to a better connected voter, if there is one. Called at each tick.
+    pub(super) fn avoid_partial_partition(&mut self) {
+        let (now, timeout) = (self.ticks, self.config.election_ticks as u64);
+        let since = |peer| (peer, self.better_connected.0.get(&peer).copied().unwrap_or(now));
+        self.better_connected.0 = self.contacts.better_connected().into_iter().map(since).collect();
+        // When a node fails, its peers notice at slightly different times. That is not a partial partition.
+        let lasting = self.better_connected.0.iter().filter(|(_, since)| now - **since >= timeout);
+        let candidates: BTreeSet<NodeId> = lasting.map(|(peer, _)| *peer).collect();
+        if candidates.is_empty() {
+            return;
+        }
+        if let Some((peer, _)) = self.better_connected.0.iter().find(|(_, since)| now - **since == timeout) {
+            tracing::warn!(
+                "partial partition: {peer} reaches a node that this node does not, and takes over as leader"
+            );
+            self.schedule_wake(|group| group.leads());
+        }
+        let led: Vec<GroupId> = self.led();
+        for id in led {
+            let group = self.groups.get_mut(&id).expect("listed a moment ago");
+            if now >= group.next_transfer_tick && candidates.iter().any(|to| group.transfer(*to, |_| true).is_ok()) {
+                group.next_transfer_tick = now + RETRY_TIMEOUTS * timeout;
+                self.look(id);
+            }
+        }
+    }
+}
