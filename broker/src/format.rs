@@ -26,8 +26,11 @@ pub(crate) const HELD: u8 = 8;
 /// The first one where a policy may be for one type of queue, or set priorities or a single active consumer.
 pub(crate) const WIDER_POLICIES: u8 = 9;
 
+/// The first one where the folder has a manifest.
+pub(crate) const MANIFEST: u8 = 10;
+
 /// The first one that only later programs know.
-pub(crate) const UNKNOWN: u8 = WIDER_POLICIES + 1;
+pub(crate) const UNKNOWN: u8 = MANIFEST + 1;
 
 /// As the length of a list: 2³² - 1.
 const MARK: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x0f];

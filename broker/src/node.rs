@@ -16,6 +16,7 @@ use crate::{
     operator::{Api, Desk},
     platform::{GroupId, NodeId, Observation, Platform, Sabotage},
     replication::{Compaction, Driver, DriverError, DriverHandle, Links, OpenGroup, ReplicationConfig},
+    routing::MetaState,
     seats::Limits,
     session::Session,
     storage::{self, DiskId, Members, PAGE_FILE_BYTES, Pages, StorageError, Wal, WalConfig},
@@ -286,6 +287,10 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     if let Some(unknown) = config.founders.iter().find(|founder| !config.peers.contains_key(founder)) {
         return Err(NodeError::FounderUnknown(*unknown));
     }
+    if let Err(error) = storage::reserve::release_if_full(platform.disk()).await {
+        tracing::warn!(%error, "cannot release the reserved disk space");
+    }
+    storage::check_folder(platform.disk(), config.node).await?;
     let start = storage::next_start(platform.disk(), config.node, platform.wall(), platform.random()).await?;
     let incarnation = match start.incarnation {
         _ if platform.sabotaged(Sabotage::ReuseIncarnation) => 1,
@@ -294,13 +299,15 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     };
     let bugs = [Sabotage::CopyUnsynced, Sabotage::DamageCut, Sabotage::OldTailStays, Sabotage::SnapshotTakesTail];
     let planted = bugs.into_iter().find(|bug| platform.sabotaged(*bug));
-    let (wal, recovered) = match Wal::open_with(platform.disk().clone(), config.wal, planted).await {
+    let (mut wal, recovered) = match Wal::open_with(platform.disk().clone(), config.wal, planted).await {
         Err(StorageError::Corrupt { .. }) if platform.sabotaged(Sabotage::CorruptStartsEmpty) => {
             storage::discard(platform.disk()).await?;
             Wal::open(platform.disk().clone(), config.wal).await?
         }
         opened => opened?,
     };
+    wal.record_incarnation(start.incarnation).await?;
+    let counted = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
     let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
     let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
     // Who took part in the beginning had met all others.
@@ -324,6 +331,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     let session = Session { node: config.node, incarnation };
     let (handle, inputs) = DriverHandle::channel();
     let links = Links::new(config.node, &config.peers[&config.node], fingerprint(&founders));
+    links.set_start(start, platform.random());
     let cluster_config = ClusterConfig {
         resend_after: config.resend_after,
         node_lost_after: config.node_lost_after,
@@ -355,12 +363,53 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
         settled.caught_up().await;
         told.caught_up();
     });
+    platform.spawn("reserve", storage::reserve::establish(platform.clone(), config.disk_min));
+    platform.spawn("start-check", stop_if_outdated(cluster.clone(), links.clone(), start, counted));
     let desk = Desk::new(cluster.clone(), handle.clone(), config.peers.clone());
     let reception = Rc::clone(&desk);
     let take = move |stream, request| reception.take(stream, request);
     platform.spawn("links", links.serve(platform.clone(), listener, handle, take));
 
     Ok((cluster, driver, desk))
+}
+
+/// Stops the node if the cluster knows a later start of it: its folder is an older copy, or is new and has taken too
+/// low an incarnation from the clock. `counted`: the folder was not on probation at this start, so it is not new.
+async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start: storage::Start, counted: bool) {
+    const INTERVAL: Duration = Duration::from_millis(500);
+    let (platform, node) = (cluster.platform(), cluster.session().node);
+    let superseded = async {
+        loop {
+            platform.sleep(INTERVAL).await;
+            if let Some(used) = later_incarnation(&cluster.meta(), Session { node, incarnation: start.incarnation }) {
+                return used;
+            }
+        }
+    };
+    let error = tokio::select! {
+        biased;
+        () = links.rolled_back() => storage::mark_rolled_back(platform.disk()).await,
+        used = superseded => match counted {
+            true => storage::mark_rolled_back(platform.disk()).await,
+            false => storage::raise_incarnation(platform.disk(), node, start, used).await,
+        },
+    };
+    cluster.driver().disk_failed(error);
+}
+
+/// The node's current incarnation in the metadata, if it is later than that of `session`.
+fn later_incarnation(meta: &MetaState, session: Session) -> Option<u64> {
+    let is_over = |incarnation| meta.is_over(Session { incarnation, ..session });
+    // All sessions of a removed node are over.
+    if !is_over(session.incarnation) || is_over(u64::MAX) {
+        return None;
+    }
+    let (mut over, mut current) = (session.incarnation, u64::MAX);
+    while current - over > 1 {
+        let middle = over.midpoint(current);
+        if is_over(middle) { over = middle } else { current = middle }
+    }
+    Some(current)
 }
 
 /// Tells clusters of different founders apart. Members come and go and addresses differ from node to node; who began

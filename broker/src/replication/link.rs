@@ -10,6 +10,7 @@
 mod disks;
 mod former;
 mod sending;
+mod starts;
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,6 +22,7 @@ use std::{
 
 use bytes::Bytes;
 use sending::{GATHERED_BYTES, hear_pongs, write_queue};
+pub(crate) use starts::HelloStarts;
 use tokio::{
     io::{AsyncWriteExt, BufReader},
     sync::{Mutex, Notify},
@@ -81,6 +83,7 @@ pub struct Links {
     disk_is_low: Rc<Cell<bool>>,
     /// Another node's disk is, or no longer is.
     disks_changed: Rc<Notify>,
+    starts: Rc<starts::Starts>,
 }
 
 struct Peer {
@@ -142,6 +145,7 @@ impl Links {
             level: Rc::default(),
             disk_is_low: Rc::default(),
             disks_changed: Rc::default(),
+            starts: Rc::default(),
         }
     }
 
@@ -346,7 +350,7 @@ impl Links {
         driver: &DriverHandle,
     ) -> io::Result<P::Stream> {
         let greet = async {
-            let (stream, answer) = self.greet(platform, address).await?;
+            let (stream, answer) = self.greet(platform, address, Some(to)).await?;
             // The answer says that the hello was accepted.
             match answer {
                 Frame::Hello(hello) => self.check(&hello, Some(to), driver).map(|_| stream),
@@ -365,18 +369,31 @@ impl Links {
     }
 
     /// Connects to a node and says hello; the stream, and what the node says to that.
-    async fn greet<P: Platform>(&self, platform: &P, address: &str) -> io::Result<(P::Stream, Frame)> {
+    async fn greet<P: Platform>(
+        &self,
+        platform: &P,
+        address: &str,
+        to: Option<NodeId>,
+    ) -> io::Result<(P::Stream, Frame)> {
         let mut stream = platform.connect(address).await?;
-        stream.write_all(&self.hello().encode()).await?;
+        stream.write_all(&self.hello(to).encode()).await?;
         stream.flush().await?;
         let answer = Frame::read(&mut stream, FIRST_FRAME_BYTES_MAX, || {}).await?;
         Ok((stream, answer))
     }
 
-    fn hello(&self) -> Frame {
+    fn hello(&self, to: Option<NodeId>) -> Frame {
         let (node, cluster, address) = (self.node, self.cluster, (*self.address).to_owned());
         let belongs = self.founding.borrow().belongs();
-        Frame::Hello(Hello { version: WIRE_VERSION, node, cluster, address, belongs, level: level::OWN })
+        Frame::Hello(Hello {
+            version: WIRE_VERSION,
+            node,
+            cluster,
+            address,
+            belongs,
+            level: level::OWN,
+            starts: self.hello_starts(to),
+        })
     }
 
     /// Whether that is a node to talk to. Whoever knows of a cluster that this one has forgotten says so here.
@@ -400,6 +417,8 @@ impl Links {
                  nodes of the newer one, empty their data folders and start them again, and they join the older one",
                 hello.node, self.node
             )
+        } else if let Some(node) = self.find_rollback(hello.node, hello.starts) {
+            format!("{node} runs on an older copy of its data folder: start it on an empty folder")
         } else {
             if kinship == Kinship::Forgotten {
                 let name = if let Belongs::To(name) = hello.belongs { Some(name) } else { None };
@@ -512,7 +531,7 @@ impl Links {
                 self.admit(platform, driver, hello.node, &hello.address);
             }
             let from = self.check(hello, None, driver)?;
-            answer(self.hello()).await?;
+            answer(self.hello(Some(from))).await?;
             let _heard = self.peers.borrow().get(&from).map(Heard::new);
             loop {
                 let moving = || {

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Term},
-    replication::{founding::Belongs, membership::MemberChange},
+    replication::{founding::Belongs, link::HelloStarts, membership::MemberChange},
     storage::{DiskId, EntryKind, LogEntry, Members, PagePlace, Snapshot},
 };
 
@@ -145,6 +145,9 @@ pub(crate) struct Hello {
     /// See [`crate::level`]. It stands behind the frame, where the first builds of this version do not look.
     #[serde(skip)]
     pub level: u32,
+    /// Follows the level, where older versions do not read.
+    #[serde(skip)]
+    pub starts: HelloStarts,
 }
 
 /// The Raft messages that travel. Raft's local ones have no place here.
@@ -385,7 +388,9 @@ impl Frame {
         bytes.resize(HEADER_BYTES, 0);
         let mut bytes = postcard::to_io(self, bytes).expect("plain structs in memory always encode");
         match self {
-            Self::Hello(hello) => bytes = postcard::to_extend(&hello.level, bytes).expect("a number always encodes"),
+            Self::Hello(hello) => {
+                bytes = postcard::to_extend(&(hello.level, hello.starts), bytes).expect("numbers always encode")
+            }
             Self::Ping { disk_is_low: true } => bytes.push(1),
             _ => {}
         }
@@ -432,7 +437,10 @@ impl Frame {
         let (mut frame, rest) =
             postcard::take_from_bytes(&payload).map_err(|_| invalid("a frame between nodes does not decode"))?;
         match &mut frame {
-            Self::Hello(hello) => hello.level = postcard::from_bytes(rest).unwrap_or_default(),
+            Self::Hello(hello) => {
+                let (level, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+                (hello.level, hello.starts) = (level, postcard::from_bytes(rest).unwrap_or_default());
+            }
             Self::Ping { disk_is_low } => *disk_is_low = rest == [1],
             _ => {}
         }
@@ -503,7 +511,15 @@ mod tests {
     async fn a_hello_says_what_its_node_understands_unless_that_is_of_the_first_builds() {
         let hello = |level| {
             let (node, address) = (NodeId(1), "n1:1".to_owned());
-            Frame::Hello(Hello { version: WIRE_VERSION, node, cluster: 7, address, belongs: Belongs::Nowhere, level })
+            Frame::Hello(Hello {
+                version: WIRE_VERSION,
+                node,
+                cluster: 7,
+                address,
+                belongs: Belongs::Nowhere,
+                level,
+                starts: HelloStarts::default(),
+            })
         };
         let bytes = hello(3).encode();
         assert_eq!(Frame::read(&mut bytes.as_slice(), FRAME_BYTES_MAX, || {}).await.expect("intact"), hello(3));

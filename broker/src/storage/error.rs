@@ -13,7 +13,8 @@ pub enum StorageError {
     /// not start.
     #[error(
         "{file} is damaged at byte {offset}: {detail}. The damaged part was acknowledged as durable, so this node cannot \
-         start from it. Restore the data folder's disk, or empty the folder and let the node join again as a new member"
+         start from it. Put back the latest version of it, or move the folder away and start the node on an empty one: it \
+         then copies the data from the other nodes"
     )]
     Corrupt { file: String, offset: u64, detail: String },
     /// A node that spoke with another's votes and log would break what that one has promised.
@@ -33,6 +34,15 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// A file is missing, or is not the version that was written last.
+    pub(super) fn lost(file: &str, detail: &str) -> Self {
+        Self::Corrupt { file: file.to_owned(), offset: 0, detail: detail.to_owned() }
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::StorageFull)
+    }
+
     /// Turns an I/O error into one that says what was being done to which file.
     pub(super) fn io(operation: &'static str, file: &str) -> impl FnOnce(io::Error) -> Self {
         move |source| Self::Io { operation, file: file.to_owned(), source }

@@ -5,7 +5,8 @@
 //! promised: the same node, another disk.
 //!
 //! A count that begins anew on an empty disk must not meet sessions of the disk before it: to the groups they would be
-//! the same, and what the new one does would be dropped as already applied. So it begins at the time of day.
+//! the same, and what the new one does would be dropped as already applied. The time of day is a first guess.
+//! If the cluster's metadata shows a higher number, the node raises its counter above that ([`raise_incarnation`]).
 
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{StorageError, replace::replace, segment};
 use crate::platform::{Disk, File, NodeId, OpenMode};
 
-const NAME: &str = "incarnation";
+pub(super) const NAME: &str = "incarnation";
 /// The counter, the node and the disk (8 bytes each, little endian) and the CRC32C of these (4 bytes).
 const LEN: usize = 28;
 
@@ -56,12 +57,33 @@ pub async fn next_start<D: Disk>(
     Ok(next)
 }
 
+/// Makes the next start count from above `used`, an incarnation of an earlier disk. Returns the error with which the
+/// node stops: its present session can never be admitted.
+pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: Start, used: u64) -> StorageError {
+    // The earlier disk may have had further starts that the metadata has not recorded.
+    const MARGIN: u64 = 1000;
+    let raised = Start { incarnation: used + MARGIN, ..start };
+    if let Err(error) = replace(disk, NAME, &encode(raised, node), LEN as u64, false).await {
+        return error;
+    }
+    let advice = format!(
+        "the cluster knows session {used} of this node, and this start has only {}. The counter is now corrected. Start \
+         the node again",
+        start.incarnation
+    );
+    StorageError::Io {
+        operation: "use the session number in",
+        file: NAME.to_owned(),
+        source: std::io::Error::other(advice),
+    }
+}
+
 /// In milliseconds, so that no disk sees as many starts as lie between it and the next one.
 fn first(time_of_day: Duration) -> u64 {
     u64::try_from(time_of_day.as_millis()).unwrap_or(u64::MAX / 2).max(1)
 }
 
-async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, StorageError> {
+pub(super) async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, StorageError> {
     let file = disk.open(NAME, OpenMode::Existing).await.map_err(StorageError::io("open", NAME))?;
     let bytes = file.read_at(0, LEN).await.map_err(StorageError::io("read", NAME))?;
     let number = |at: usize| bytes[at..].first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes));

@@ -10,12 +10,15 @@
 mod compaction;
 mod create;
 mod error;
+mod folder;
 mod frame;
 mod incarnation;
+mod manifest;
 mod page_cache;
 mod pages;
 mod recovery;
 mod replace;
+pub(crate) mod reserve;
 mod room;
 mod segment;
 mod wal;
@@ -25,6 +28,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
 pub use error::StorageError;
+pub(crate) use folder::{check_folder, mark_rolled_back};
+pub(crate) use incarnation::raise_incarnation;
 pub use incarnation::{DiskId, Start, next_start};
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
 pub(crate) use pages::{begin_naming, count_named, named_in};
@@ -38,7 +43,7 @@ pub(crate) async fn discard<D: Disk>(disk: &D) -> Result<(), StorageError> {
     for number in segment::list(disk).await? {
         segment::remove(disk, number).await?;
     }
-    Ok(())
+    manifest::Manifest::create(disk, 1, 0).await.map(drop)
 }
 
 /// One entry of a group's Raft log.

@@ -543,6 +543,32 @@ impl Known {
     }
 }
 
+/// Checks that every page file exists that the snapshots of `groups` name, and is long enough.
+pub(super) async fn check_files<D: Disk>(
+    disk: &D,
+    groups: &BTreeMap<GroupId, RecoveredGroup>,
+) -> Result<(), StorageError> {
+    let mut lengths: BTreeMap<u64, u64> = BTreeMap::new();
+    let snapshots = groups.values().filter_map(|group| group.snapshot.as_ref());
+    for place in snapshots.flat_map(|snapshot| named_in(&snapshot.data).0) {
+        let length = lengths.entry(place.file).or_default();
+        *length = (*length).max(place.offset + place.total());
+    }
+    for (number, length) in lengths {
+        let name = name(number);
+        let file = match disk.open(&name, OpenMode::Existing).await {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                return Err(StorageError::lost(&name, "the file is missing, and a queue has messages in it"));
+            }
+            opened => opened.map_err(StorageError::io("open", &name))?,
+        };
+        if file.size().await.map_err(StorageError::io("measure", &name))? < length {
+            return Err(StorageError::lost(&name, "the file is shorter than it was written"));
+        }
+    }
+    Ok(())
+}
+
 /// The pages that a snapshot names, and the rest of it, which counts them from 0. Only some of format 5 name any.
 pub fn named_in(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
     match format::version(snapshot) {

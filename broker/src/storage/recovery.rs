@@ -24,17 +24,20 @@ use super::{
     DiskId, HardState, Home, LogEntry, RecoveredGroup, Snapshot, StorageError,
     compaction::{Extent, SnapshotRule},
     frame::{Frame, Stored, is_unwritten, vouched_for},
+    manifest::{self, Manifest},
+    pages,
     replace::replace,
     segment::{self, Segment},
 };
 use crate::{
     format,
-    platform::{Disk, GroupId, LogIndex, NodeId, Sabotage},
+    platform::{Disk, File, GroupId, LogIndex, NodeId, OpenMode, Sabotage},
 };
 
 /// The log as it was found. All of it is durable.
 pub(super) struct Recovered {
     pub(super) segments: Vec<Segment>,
+    pub(super) manifest: Manifest,
     /// The number for the first segment if there is none.
     pub(super) number_first: u64,
     /// The checksum of the last frame.
@@ -49,6 +52,11 @@ pub(super) struct Recovered {
 pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Result<Recovered, StorageError> {
     let unsynced = planted == Some(Sabotage::CopyUnsynced);
     let numbers = segment::list(disk).await?;
+    let listed = Manifest::read(disk).await?;
+    if let Some(manifest) = &listed {
+        manifest.check(&numbers)?;
+    }
+    let mut tail = None;
     let mut replay = Replay { keeps_tails: planted == Some(Sabotage::OldTailStays), ..Replay::default() };
     replay.always_replaces = planted == Some(Sabotage::SnapshotTakesTail);
     let mut segments = Vec::with_capacity(numbers.len());
@@ -57,9 +65,10 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
         let bytes = segment::read(disk, number).await?;
         let scanned = scan(&bytes, number, previous, &mut replay)?;
         let last = Some(&number) == numbers.last();
-        let empty = (scanned.end == 0 && !last).then_some("the file is empty");
+        let lost = scanned.end == 0 && (!last || listed.is_some_and(|manifest| number <= manifest.last));
+        let empty = lost.then_some("the file is empty");
         if let Some(detail) = scanned.damage.or(empty) {
-            if !last || (planted != Some(Sabotage::DamageCut) && vouched_for(&bytes, scanned.end, number)) {
+            if !last || lost || (planted != Some(Sabotage::DamageCut) && vouched_for(&bytes, scanned.end, number)) {
                 let (file, offset) = (segment::name(number), scanned.end as u64);
                 return Err(StorageError::Corrupt { file, offset, detail: detail.to_owned() });
             }
@@ -70,24 +79,37 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
         }
         previous = scanned.previous;
         if scanned.end > 0 {
-            if last {
-                settle_tail(disk, number, &bytes, &scanned, unsynced).await?;
-            }
             segments.push(Segment { number, bytes: scanned.end as u64 });
-        } else {
-            // Nothing of it was ever durable; its number is free again.
-            segment::remove(disk, number).await?;
+        }
+        if last {
+            tail = Some((number, bytes, scanned));
         }
     }
     let number_first = numbers.first().copied().unwrap_or(1);
+    if listed.is_none() && replay.has_manifest {
+        return Err(StorageError::lost(manifest::NAME, "the file is missing"));
+    }
     replay.check(&segment::name(number_first))?;
     let (mut groups, mut extents) = (BTreeMap::new(), BTreeMap::new());
     for (group, Replayed { hard_state, snapshot, entries, extent }) in replay.groups {
         groups.insert(group, RecoveredGroup { hard_state, snapshot, entries });
         extents.insert(group, extent);
     }
+    pages::check_files(disk, &groups).await?;
+    // All checks have passed: only now may the folder change.
+    match tail {
+        // Nothing of it was ever durable; its number is free again.
+        Some((number, _, Scan { end: 0, .. })) => segment::remove(disk, number).await?,
+        Some((number, bytes, scanned)) => settle_tail(disk, number, &bytes, &scanned, unsynced).await?,
+        None => {}
+    }
+    let last = segments.last().map_or(number_first - 1, |last| last.number);
+    let manifest = match listed {
+        Some(listed) => listed.recreate(disk, last).await?,
+        None => Manifest::create(disk, number_first, last).await?,
+    };
     let (known, home, previous) = (replay.known, replay.home, previous.unwrap_or(0));
-    Ok(Recovered { segments, number_first, previous, extents, groups, known, home })
+    Ok(Recovered { segments, manifest, number_first, previous, extents, groups, known, home })
 }
 
 /// Puts a durable copy of the last segment's sound frames in its place.
@@ -103,7 +125,16 @@ async fn settle_tail<D: Disk>(
     unsynced: bool,
 ) -> Result<(), StorageError> {
     let sound = &bytes[..scanned.end.min(bytes.len())];
-    replace(disk, &segment::name(number), sound, scanned.end as u64, unsynced).await
+    let name = segment::name(number);
+    match replace(disk, &name, sound, scanned.end as u64, unsynced).await {
+        // Without space for a copy, the tail is cut in place.
+        Err(error) if error.is_disk_full() => {
+            let file = disk.open(&name, OpenMode::Existing).await.map_err(StorageError::io("open", &name))?;
+            file.set_len(scanned.end as u64).await.map_err(StorageError::io("cut", &name))?;
+            file.sync().await.map_err(StorageError::io("sync", &name))
+        }
+        replaced => replaced,
+    }
 }
 
 /// What one segment holds.
@@ -151,6 +182,8 @@ struct Replay {
     groups: BTreeMap<GroupId, Replayed>,
     known: BTreeMap<NodeId, DiskId>,
     home: Option<Home>,
+    /// The log was written by a version that keeps a manifest.
+    has_manifest: bool,
     /// A planted bug: entries replace those of the same indexes only.
     keeps_tails: bool,
     /// A planted bug: every snapshot takes the place of its group's whole log.
@@ -187,7 +220,7 @@ impl Replay {
             }
             Stored::Home(home) => self.home = Some(home),
             // Commands of all formats so far are told apart by themselves.
-            Stored::Format(_) => {}
+            Stored::Format(format) => self.has_manifest |= format >= format::MANIFEST,
         }
     }
 

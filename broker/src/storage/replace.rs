@@ -22,7 +22,12 @@ pub(super) async fn replace<D: Disk>(
         _ => {}
     }
     let file = disk.open(&copy, OpenMode::New).await.map_err(StorageError::io("create", &copy))?;
-    file.write_at(0, bytes).await.map_err(StorageError::io("write", &copy))?;
+    if let Err(error) = file.write_at(0, bytes).await {
+        // A partial copy would keep a full disk full. If this fails too, the next attempt removes it.
+        file.set_len(0).await.ok();
+        disk.remove(&copy).await.ok();
+        return Err(StorageError::io("write", &copy)(error));
+    }
     if len > bytes.len() as u64 {
         file.set_len(len).await.map_err(StorageError::io("extend", &copy))?;
     }

@@ -22,10 +22,14 @@ use super::{
     compaction::{self, Extent, SnapshotRule},
     create::{create, create_with},
     frame::{FrameWriter, Place, StoredRef},
+    manifest::Manifest,
     recovery,
     segment::{self, Segment},
 };
-use crate::platform::{Disk, File, GroupId, LogIndex, NodeId, Sabotage};
+use crate::{
+    format,
+    platform::{Disk, File, GroupId, LogIndex, NodeId, Sabotage},
+};
 
 /// How the log uses the disk.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +48,7 @@ impl Default for WalConfig {
 pub struct Wal<D: Disk> {
     disk: D,
     config: WalConfig,
+    manifest: Manifest,
     /// All segments, oldest first; the last one is written to.
     segments: VecDeque<Segment>,
     /// Those right before them, which nobody needs any more, oldest first.
@@ -99,6 +104,7 @@ impl<D: Disk> Wal<D> {
         let mut wal = Self {
             disk,
             config,
+            manifest: recovered.manifest,
             segments: recovered.segments.into(),
             spare: VecDeque::new(),
             file: Rc::new(file),
@@ -189,6 +195,12 @@ impl<D: Disk> Wal<D> {
             }
             Ok(())
         }
+    }
+
+    /// Records the node's incarnation in the manifest, so that an older `incarnation` file is detected.
+    pub(crate) async fn record_incarnation(&mut self, incarnation: u64) -> Result<(), StorageError> {
+        let next = Manifest { incarnation, ..self.manifest };
+        self.manifest.update(&self.disk, next).await
     }
 
     /// Plants a bug: from now on a write shares its first sector with what was synced before it.
@@ -347,6 +359,7 @@ impl<D: Disk> Wal<D> {
         self.state.segment.set(number);
         self.state.synced.set(0);
         self.frame.begin();
+        self.frame.push(&StoredRef::Format(format::MANIFEST));
         for (&group, extent) in &mut self.groups {
             if let Some((hard_state, segment)) = &mut extent.hard_state {
                 *segment = number;
@@ -378,15 +391,18 @@ impl<D: Disk> Wal<D> {
 
     /// What the live records supersede can go: everything must be durable at this moment. `spares`: files to keep.
     async fn let_go(&mut self, spares: usize) -> Result<(), StorageError> {
-        if self.keeps_all {
-            return Ok(());
-        }
         let current = self.current().number;
         let needed = match self.planted {
             Some(Sabotage::SnapshotLetGo) => compaction::oldest_with_entries(&self.groups),
             _ => compaction::oldest_needed(&self.groups),
         };
-        let needed = needed.unwrap_or(current).min(current);
+        let needed = if self.keeps_all { 0 } else { needed.unwrap_or(current).min(current) };
+        let listed = Manifest { first: needed.max(self.manifest.first), last: current, ..self.manifest };
+        if listed != self.manifest {
+            let guard = FailGuard::arm(&self.state);
+            self.manifest.update(&self.disk, listed).await?;
+            guard.disarm();
+        }
         while let Some(oldest) = self.segments.front().filter(|oldest| oldest.number < needed) {
             self.spare.push_back(*oldest);
             self.segments.pop_front();

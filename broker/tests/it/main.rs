@@ -2,6 +2,7 @@
 
 mod amqp_protocol;
 mod cluster;
+mod damaged_folder;
 mod formats;
 mod management;
 mod many_queues;

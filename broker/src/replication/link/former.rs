@@ -25,7 +25,7 @@ impl Links {
             tokio::select! {
                 biased;
                 // Whatever the answer is.
-                _ = self.greet(platform, address) => {}
+                _ = self.greet(platform, address, None) => {}
                 () = platform.sleep(PING_INTERVAL * UNANSWERED_PINGS_MAX) => {}
             }
         }

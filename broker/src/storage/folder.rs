@@ -1,0 +1,52 @@
+//! Checks of the data folder as a whole, before a start changes anything in it.
+
+use super::{
+    PAGE_FILE_PREFIX, StorageError,
+    create::create,
+    incarnation,
+    manifest::{self, Manifest},
+    segment,
+};
+use crate::platform::{Disk, NodeId};
+
+/// An empty file that marks a folder as an older copy. Without it, repeated starts would hide the rollback.
+const ROLLED_BACK: &str = "rolled-back";
+
+/// Checks that the files of the folder belong together. An empty folder gets its manifest here, as its first file.
+pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), StorageError> {
+    let names = disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
+    let has = |wanted: &str| names.iter().any(|name| name == wanted);
+    if has(ROLLED_BACK) {
+        return Err(rolled_back());
+    }
+    let segments = segment::list(disk).await?;
+    match Manifest::read(disk).await? {
+        Some(manifest) => {
+            manifest.check(&segments)?;
+            if has(incarnation::NAME) && incarnation::read(disk, node).await?.incarnation < manifest.incarnation {
+                return Err(StorageError::lost(incarnation::NAME, "the file is older than the manifest"));
+            }
+        }
+        None if segments.is_empty() => {
+            if has(incarnation::NAME) || names.iter().any(|name| name.starts_with(PAGE_FILE_PREFIX)) {
+                return Err(StorageError::lost(manifest::NAME, "the file is missing, and so are all wal-* files"));
+            }
+            Manifest::create(disk, 1, 0).await?;
+        }
+        // Recovery finds out whether the log is of a format without a manifest.
+        None => {}
+    }
+    Ok(())
+}
+
+/// Marks the folder as an older copy, and returns the error with which the node stops.
+pub(crate) async fn mark_rolled_back<D: Disk>(disk: &D) -> StorageError {
+    if let Err(error) = create(disk, ROLLED_BACK, None).await {
+        tracing::error!(%error, "cannot mark the data folder as an older copy: do not start this node on it again");
+    }
+    rolled_back()
+}
+
+fn rolled_back() -> StorageError {
+    StorageError::lost("the data folder", "it is an older copy, since another node has seen a later start of this node")
+}

@@ -1,0 +1,138 @@
+//! A node does not start with less data than it had, and it recovers from a session number that is too low.
+
+use std::time::Duration;
+
+use warren::{
+    node::{self, Config, NodeError},
+    platform::{Disk, File, NodeId, OpenMode, Platform},
+    routing::MetaOperation,
+};
+
+use crate::{
+    cluster::{NODES, Process, simulate},
+    memory::{MemoryDisk, MemoryPlatform, World},
+};
+
+type Ended = tokio::sync::oneshot::Receiver<String>;
+
+/// Starts a node. Starts with different values of `draws` get different random numbers.
+async fn start(world: &World, node: NodeId, disk: &MemoryDisk, draws: u32) -> Result<(Process, Ended), NodeError> {
+    let peers = NODES.into_iter().map(|node| (node, format!("{node}:25672"))).collect();
+    let platform = MemoryPlatform::new(node, world.clone(), disk.clone());
+    (0..draws).for_each(|_| _ = platform.random());
+    let (cluster, driver) = node::join(platform.clone(), &Config::new(node, format!("{node}:5672"), peers)).await?;
+    let (end, ended) = tokio::sync::oneshot::channel();
+    platform.spawn("driver", async move { drop(end.send(driver.run().await.to_string())) });
+    Ok((Process { platform, cluster }, ended))
+}
+
+/// A running cluster with a queue. Returns the third node and its disk.
+async fn third_node(world: &World) -> (Process, MemoryDisk) {
+    let disk = MemoryDisk::default();
+    for node in &NODES[..2] {
+        start(world, *node, &MemoryDisk::default(), 0).await.expect("an empty folder");
+    }
+    let (third, _) = start(world, NODES[2], &disk, 0).await.expect("an empty folder");
+    third.declare("orders").await;
+    (third, disk)
+}
+
+async fn restart(world: &World, process: Process, disk: &MemoryDisk, draws: u32) -> Process {
+    process.kill();
+    let (process, _) = start(world, NODES[2], disk, draws).await.expect("the folder is intact");
+    process.cluster.change_meta(MetaOperation::Barrier).await;
+    process
+}
+
+async fn copy_file(from: &MemoryDisk, to: &MemoryDisk, name: &str) {
+    let bytes = from.open(name, OpenMode::Existing).await.unwrap().read_at(0, 1 << 30).await.unwrap();
+    let file = to.open(name, OpenMode::CreateIfMissing).await.unwrap();
+    file.set_len(0).await.unwrap();
+    file.write_at(0, &bytes).await.unwrap();
+}
+
+async fn copy(disk: &MemoryDisk) -> MemoryDisk {
+    let copy = MemoryDisk::default();
+    for name in disk.list().await.unwrap() {
+        copy_file(disk, &copy, &name).await;
+    }
+    copy
+}
+
+async fn assert_refused(disk: &MemoryDisk, file: &str) {
+    let before = disk.list().await.unwrap();
+    let refusal = start(&World::default(), NODES[2], disk, 0).await.err().expect(file).to_string();
+    assert!(refusal.starts_with(file), "{file}: {refusal}");
+    assert_eq!(disk.list().await.unwrap(), before);
+}
+
+#[test]
+fn a_missing_emptied_or_older_file_is_refused_by_name_and_nothing_is_deleted() {
+    simulate(async {
+        let world = World::default();
+        let (third, disk) = third_node(&world).await;
+        let older = copy(&disk).await;
+        let third = restart(&world, third, &disk, 1).await;
+        restart(&world, third, &disk, 2).await.kill();
+        let names = disk.list().await.unwrap();
+        assert_eq!(names, ["incarnation", "manifest", "wal-0000000001", "wal-0000000002", "wal-0000000003"]);
+        for name in &names {
+            let damaged = copy(&disk).await;
+            damaged.open(name, OpenMode::Existing).await.unwrap().set_len(0).await.unwrap();
+            assert_refused(&damaged, name).await;
+            damaged.remove(name).await.unwrap();
+            assert_refused(&damaged, name).await;
+        }
+        for name in &names[..2] {
+            let damaged = copy(&disk).await;
+            copy_file(&older, &damaged, name).await;
+            assert_refused(&damaged, name).await;
+        }
+        for name in &names[2..] {
+            disk.remove(name).await.unwrap();
+        }
+        assert_refused(&disk, "wal-0000000001").await;
+        disk.remove("manifest").await.unwrap();
+        assert_refused(&disk, "manifest").await;
+    });
+}
+
+#[test]
+fn a_node_on_an_older_copy_of_its_folder_stops_and_does_not_start_again() {
+    simulate(async {
+        let world = World::default();
+        let (third, disk) = third_node(&world).await;
+        let older = copy(&disk).await;
+        restart(&world, third, &disk, 1).await.kill();
+        let (restored, ended) = start(&world, NODES[2], &older, 2).await.expect("the files belong together");
+        let reason = tokio::select! {
+            biased;
+            reason = ended => reason.unwrap(),
+            () = restored.platform.sleep(Duration::from_secs(60)) => panic!("the node still runs"),
+        };
+        assert!(reason.contains("an older copy"), "{reason}");
+        restored.kill();
+        assert_refused(&older, "the data folder").await;
+    });
+}
+
+#[test]
+fn an_empty_folder_gets_a_session_above_those_of_the_lost_one_whatever_the_clock_says() {
+    simulate(async {
+        let world = World::default();
+        let (third, disk) = third_node(&world).await;
+        let third = restart(&world, third, &disk, 1).await;
+        let lost = third.cluster.session();
+        third.kill();
+        // The wall clock of this platform begins at zero with each start.
+        let empty = MemoryDisk::default();
+        let (behind, ended) = start(&world, NODES[2], &empty, 2).await.expect("an empty folder");
+        let reason = tokio::select! {
+            biased;
+            reason = ended => reason.unwrap(),
+            () = behind.platform.sleep(Duration::from_secs(60)) => panic!("the node waits for ever"),
+        };
+        assert!(reason.contains("Start the node again"), "{reason}");
+        assert!(restart(&world, behind, &empty, 3).await.cluster.session() > lost);
+    });
+}
