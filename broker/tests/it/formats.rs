@@ -29,7 +29,9 @@ async fn load(machines: &Machines, format: &str) {
 
 #[test]
 fn former_formats_open_with_their_queues_bindings_and_messages() {
-    for format in ["format-1", "format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8"] {
+    for format in
+        ["format-1", "format-2", "format-3", "format-4", "format-5", "format-6", "format-7", "format-8", "format-10"]
+    {
         opens_whole(format);
     }
 }
@@ -50,7 +52,7 @@ fn opens_whole(format: &str) {
         };
         assert_eq!((route("events", ""), route("tasks", "order")), (groups.into(), [groups[0]].into()));
 
-        if ["format-4", "format-5", "format-6", "format-7", "format-8"].contains(&format) {
+        if ["format-4", "format-5", "format-6", "format-7", "format-8", "format-10"].contains(&format) {
             let meta = nodes[2].cluster.meta();
             assert!(meta.access().user("auditor").flatten().is_some());
             assert_eq!(meta.policies().of_queue("/", "audit", &Arguments::new())[0], Some("short"));
