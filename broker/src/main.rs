@@ -321,7 +321,7 @@ fn serve(arguments: Serve) -> Result<(), String> {
             config.cluster_address
         );
     }
-    process::run(config, &arguments.data, (identities, secret), process::stop_signal())
+    process::run_as_program(config, &arguments.data, (identities, secret), process::stop_signal())
 }
 
 /// Whether somebody else than its owner may read a file.

@@ -15,7 +15,7 @@ use crate::{
     management::Management,
     operator::{Api, Desk},
     platform::{GroupId, NodeId, Observation, Platform, Sabotage},
-    replication::{Compaction, Driver, DriverError, DriverHandle, Links, OpenGroup, ReplicationConfig},
+    replication::{Compaction, Driver, DriverError, DriverHandle, Links, LogError, OpenGroup, ReplicationConfig},
     routing::MetaState,
     seats::Limits,
     session::Session,
@@ -145,6 +145,14 @@ pub enum NodeError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Replication(#[from] DriverError),
+}
+
+impl NodeError {
+    /// Whether the node has corrected its session number, and serves clients after another start.
+    pub(crate) fn needs_restart(&self) -> bool {
+        let Self::Replication(DriverError::Log(LogError(StorageError::Io { source, .. }))) = self else { return false };
+        source.get_ref().is_some_and(|cause| cause.is::<storage::SessionTooLow>())
+    }
 }
 
 fn listed(nodes: &BTreeSet<NodeId>) -> String {
@@ -290,6 +298,9 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     if let Err(error) = storage::reserve::release_if_full(platform.disk()).await {
         tracing::warn!(%error, "cannot release the reserved disk space");
     }
+    if platform.sabotaged(Sabotage::MissingSegmentIgnored) {
+        storage::forget_missing_segments(platform.disk()).await?;
+    }
     storage::check_folder(platform.disk(), config.node).await?;
     let start = storage::next_start(platform.disk(), config.node, platform.wall(), platform.random()).await?;
     let incarnation = match start.incarnation {
@@ -331,7 +342,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     let session = Session { node: config.node, incarnation };
     let (handle, inputs) = DriverHandle::channel();
     let links = Links::new(config.node, &config.peers[&config.node], fingerprint(&founders));
-    links.set_start(start, platform.random());
+    links.track_positions(&platform, start.disk, (wal.recovered_position(), wal.synced_position())).await;
     let cluster_config = ClusterConfig {
         resend_after: config.resend_after,
         node_lost_after: config.node_lost_after,

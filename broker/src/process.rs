@@ -1,6 +1,6 @@
 //! A node as a process of its own, and what ends it.
 
-use std::{future::Future, path::Path, pin::Pin};
+use std::{future::Future, os::unix::process::CommandExt, path::Path, pin::Pin};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::sync::oneshot;
@@ -28,7 +28,29 @@ pub fn run(
     (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
     stop: impl Future<Output = &'static str>,
 ) -> Result<(), String> {
-    run_boxed(config, data, (identities, secret), Box::pin(stop))
+    run_boxed(config, data, (identities, secret), Box::pin(stop), false)
+}
+
+/// As [`run`], for a program whose only job is the node. If the node has to start again with a higher session number,
+/// the program is executed again with the same arguments and process id.
+///
+/// # Errors
+/// Why the node could not start, or continue.
+pub fn run_as_program(
+    config: Config,
+    data: &Path,
+    (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
+    stop: impl Future<Output = &'static str>,
+) -> Result<(), String> {
+    run_boxed(config, data, (identities, secret), Box::pin(stop), true)
+}
+
+/// Replaces this process with a new one of the same program. Returns only if that fails.
+fn execute_again() -> std::io::Error {
+    match std::env::current_exe() {
+        Ok(program) => std::process::Command::new(program).args(std::env::args_os().skip(1)).exec(),
+        Err(error) => error,
+    }
 }
 
 /// Of one type, so that the whole broker is compiled here and not once more by every program that runs a node.
@@ -37,6 +59,7 @@ fn run_boxed(
     data: &Path,
     (identities, secret): (Vec<(String, Identity)>, Option<Secret>),
     stop: Pin<Box<dyn Future<Output = &'static str> + '_>>,
+    may_execute_again: bool,
 ) -> Result<(), String> {
     raise_file_limit();
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -68,6 +91,13 @@ fn run_boxed(
         };
         tokio::select! {
             end = node::run_until(platform, config, stop) => {
+                if let Err(error) = &end
+                    && may_execute_again
+                    && error.needs_restart()
+                {
+                    tracing::warn!("{error}");
+                    tracing::error!("cannot execute the program again: {}", execute_again());
+                }
                 end.map(|()| tracing::info!("stopped")).map_err(|error| error.to_string())
             }
             why = again => {

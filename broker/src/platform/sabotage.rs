@@ -271,6 +271,8 @@ planted! {
     HibernatesAhead, "hibernates-ahead", "a group hibernates although a follower lacks entries or the commit index", ["liveness"];
     FollowerNeverWakes, "follower-never-wakes", "a follower that has hibernated never starts an election again", ["liveness"];
     ReturnedNodeUnwoken, "returned-node-unwoken", "a hibernating leader does not wake for a node that returns and has to catch up", ["liveness"];
+    // Damage.
+    MissingSegmentIgnored, "missing-segment-ignored", "a node starts although its newest log segment is missing", ["durability"];
 }
 
 impl Sabotage {

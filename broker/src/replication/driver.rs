@@ -125,7 +125,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let founding = links.founding();
         founding.replace(known);
         let (batches, log) = mpsc::unbounded_channel();
-        platform.spawn("log", writer::run(platform.clone(), (wal, pages.clone()), log, handle.inputs.clone()));
+        platform.spawn(
+            "log",
+            writer::run(platform.clone(), (wal, pages.clone()), log, handle.inputs.clone(), links.clone()),
+        );
         let contacts = Contacts::new(config.node, platform.random(), config.election_ticks);
         Self {
             platform,

@@ -418,7 +418,7 @@ impl Links {
                 hello.node, self.node
             )
         } else if let Some(node) = self.find_rollback(hello.node, hello.starts) {
-            format!("{node} runs on an older copy of its data folder: start it on an empty folder")
+            format!("{node} has lost data that it had synced, perhaps by a restore: start it on an empty folder")
         } else {
             if kinship == Kinship::Forgotten {
                 let name = if let Belongs::To(name) = hello.belongs { Some(name) } else { None };
@@ -461,7 +461,7 @@ impl Links {
         let error = tokio::select! {
             biased;
             error = hear_pongs(peer, &mut reader, &unanswered) => error,
-            error = write_queue(peer, writer, &unanswered) => error,
+            error = write_queue(peer, &self.starts, writer, &unanswered) => error,
             error = self.ping(platform, to, &unanswered) => error,
         };
         *peer.queue.borrow_mut() = SendQueue::default();
@@ -551,6 +551,7 @@ impl Links {
                     Frame::Propose { group, command } => driver.input(Input::Forwarded { group, command }),
                     Frame::NodeHeartbeat(heartbeat) => driver.input(Input::NodeHeartbeat { from, heartbeat }),
                     Frame::Hibernation { group, message } => driver.input(Input::Hibernation { from, group, message }),
+                    Frame::Synced(position) => self.starts.record(from, hello.starts, position),
                     Frame::Mail { payload } => driver.input(Input::Mail { from, payload }),
                     Frame::PageWanted { group, place } => driver.input(Input::PageWanted { from, group, place }),
                     Frame::Page { group, place, contents, index } => {

@@ -19,7 +19,7 @@ use crate::{
         contacts::NodeHeartbeat, founding::Belongs, hibernation::HibernationMessage, link::HelloStarts,
         membership::MemberChange,
     },
-    storage::{DiskId, EntryKind, LogEntry, Members, PagePlace, Snapshot},
+    storage::{DiskId, EntryKind, LogEntry, LogPosition, Members, PagePlace, Snapshot},
 };
 
 /// What nodes tell each other about disks that are new to a group.
@@ -116,6 +116,8 @@ pub(crate) enum Frame {
         group: GroupId,
         message: HibernationMessage,
     },
+    /// The sender's log is durable up to here. Sent only to nodes of [`crate::level::HIBERNATION`].
+    Synced(LogPosition),
 }
 
 /// What mail waits under among the bulk: it belongs to no group.
@@ -377,6 +379,7 @@ impl Frame {
             | Self::PageWanted { .. }
             | Self::Removed
             | Self::NodeHeartbeat(_)
+            | Self::Synced(_)
             | Self::Hibernation { .. }
             | Self::Operator { .. } => None,
         }

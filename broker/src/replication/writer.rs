@@ -6,7 +6,10 @@ use tokio::sync::mpsc;
 
 use crate::{
     platform::{Chaos, Disk, Platform, Sabotage},
-    replication::inputs::{Input, LogError, Persisted},
+    replication::{
+        Links,
+        inputs::{Input, LogError, Persisted},
+    },
     storage::{Pages, Record, StorageError, Wal},
 };
 
@@ -19,6 +22,7 @@ pub(crate) async fn run<P: Platform>(
     (mut wal, pages): (Wal<P::Disk>, Pages<P::Disk>),
     mut batches: mpsc::UnboundedReceiver<Vec<Record>>,
     inputs: mpsc::UnboundedSender<Input>,
+    links: Links,
 ) {
     while let Some(mut records) = batches.recv().await {
         if platform.chance(Chaos::BatchSplit)
@@ -38,7 +42,7 @@ pub(crate) async fn run<P: Platform>(
         };
         let tidied = if synced.is_ok() { tidy(&platform, &pages, &records).await } else { Ok(()) };
         let given = if synced.is_ok() { give_back(&mut wal, &pages).await } else { Ok(()) };
-        match synced.and(tidied).and(given) {
+        match synced.and(tidied).and(given).inspect(|()| links.set_synced(wal.synced_position())) {
             Ok(()) if early => {}
             Ok(()) => {
                 let short = pages.room().is_short();

@@ -12,6 +12,9 @@ use crate::platform::{Disk, NodeId};
 /// An empty file that marks a folder as an older copy. Without it, repeated starts would hide the rollback.
 const ROLLED_BACK: &str = "rolled-back";
 
+/// The file with the log positions of the other nodes.
+pub(crate) const PEERS_FILE: &str = "peers";
+
 /// Checks that the files of the folder belong together. An empty folder gets its manifest here, as its first file.
 pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), StorageError> {
     let names = disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
@@ -39,6 +42,14 @@ pub(crate) async fn check_folder<D: Disk>(disk: &D, node: NodeId) -> Result<(), 
     Ok(())
 }
 
+/// A planted bug: the manifest is made to list only the segments that exist.
+pub(crate) async fn forget_missing_segments<D: Disk>(disk: &D) -> Result<(), StorageError> {
+    let segments = segment::list(disk).await?;
+    Manifest::create(disk, segments.first().copied().unwrap_or(1), segments.last().copied().unwrap_or(0))
+        .await
+        .map(drop)
+}
+
 /// Marks the folder as an older copy, and returns the error with which the node stops.
 pub(crate) async fn mark_rolled_back<D: Disk>(disk: &D) -> StorageError {
     if let Err(error) = create(disk, ROLLED_BACK, None).await {
@@ -48,5 +59,8 @@ pub(crate) async fn mark_rolled_back<D: Disk>(disk: &D) -> StorageError {
 }
 
 fn rolled_back() -> StorageError {
-    StorageError::lost("the data folder", "it is an older copy, since another node has seen a later start of this node")
+    StorageError::lost(
+        "the data folder",
+        "it is an older copy, or its log has lost its end: the cluster has seen later writes of this node",
+    )
 }

@@ -57,6 +57,17 @@ pub async fn next_start<D: Disk>(
     Ok(next)
 }
 
+/// The source of the error of [`raise_incarnation`].
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the cluster knows session {used} of this node, and this start has only {own}. The counter is now corrected, and the \
+     node has to start again"
+)]
+pub(crate) struct SessionTooLow {
+    used: u64,
+    own: u64,
+}
+
 /// Makes the next start count from above `used`, an incarnation of an earlier disk. Returns the error with which the
 /// node stops: its present session can never be admitted.
 pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: Start, used: u64) -> StorageError {
@@ -66,15 +77,10 @@ pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: St
     if let Err(error) = replace(disk, NAME, &encode(raised, node), LEN as u64, false).await {
         return error;
     }
-    let advice = format!(
-        "the cluster knows session {used} of this node, and this start has only {}. The counter is now corrected. Start \
-         the node again",
-        start.incarnation
-    );
     StorageError::Io {
         operation: "use the session number in",
         file: NAME.to_owned(),
-        source: std::io::Error::other(advice),
+        source: std::io::Error::other(SessionTooLow { used, own: start.incarnation }),
     }
 }
 

@@ -28,9 +28,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
 pub use error::StorageError;
-pub(crate) use folder::{check_folder, mark_rolled_back};
-pub(crate) use incarnation::raise_incarnation;
+pub(crate) use folder::{PEERS_FILE, check_folder, forget_missing_segments, mark_rolled_back};
 pub use incarnation::{DiskId, Start, next_start};
+pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
 pub(crate) use pages::{begin_naming, count_named, named_in};
 pub use wal::{Wal, WalConfig};
@@ -44,6 +44,13 @@ pub(crate) async fn discard<D: Disk>(disk: &D) -> Result<(), StorageError> {
         segment::remove(disk, number).await?;
     }
     manifest::Manifest::create(disk, 1, 0).await.map(drop)
+}
+
+/// A place in a node's write-ahead log. It only grows, also across restarts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LogPosition {
+    segment: u64,
+    offset: u64,
 }
 
 /// One entry of a group's Raft log.

@@ -18,7 +18,7 @@ use std::{
 };
 
 use super::{
-    DiskId, Home, Record, RecoveredGroup, StorageError,
+    DiskId, Home, LogPosition, Record, RecoveredGroup, StorageError,
     compaction::{self, Extent, SnapshotRule},
     create::{create, create_with},
     frame::{FrameWriter, Place, StoredRef},
@@ -49,6 +49,8 @@ pub struct Wal<D: Disk> {
     disk: D,
     config: WalConfig,
     manifest: Manifest,
+    /// The end of the log at the start.
+    recovered: LogPosition,
     /// All segments, oldest first; the last one is written to.
     segments: VecDeque<Segment>,
     /// Those right before them, which nobody needs any more, oldest first.
@@ -101,10 +103,12 @@ impl<D: Disk> Wal<D> {
         let recovered = recovery::recover(&disk, planted).await?;
         let number = recovered.segments.last().map_or(recovered.number_first, |last| last.number + 1);
         let file = create(&disk, &segment::name(number), None).await?;
+        let end = recovered.segments.last().map(|last| LogPosition { segment: last.number, offset: last.bytes });
         let mut wal = Self {
             disk,
             config,
             manifest: recovered.manifest,
+            recovered: end.unwrap_or_default(),
             segments: recovered.segments.into(),
             spare: VecDeque::new(),
             file: Rc::new(file),
@@ -195,6 +199,16 @@ impl<D: Disk> Wal<D> {
             }
             Ok(())
         }
+    }
+
+    /// The end of the log that recovery found.
+    pub(crate) fn recovered_position(&self) -> LogPosition {
+        self.recovered
+    }
+
+    /// The log is durable up to here.
+    pub(crate) fn synced_position(&self) -> LogPosition {
+        LogPosition { segment: self.state.segment.get(), offset: self.state.synced.get() }
     }
 
     /// Records the node's incarnation in the manifest, so that an older `incarnation` file is detected.

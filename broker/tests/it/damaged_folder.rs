@@ -74,6 +74,8 @@ fn a_missing_emptied_or_older_file_is_refused_by_name_and_nothing_is_deleted() {
         let older = copy(&disk).await;
         let third = restart(&world, third, &disk, 1).await;
         restart(&world, third, &disk, 2).await.kill();
+        // The node needs no positions of its peers to start.
+        disk.remove("peers").await.unwrap();
         let names = disk.list().await.unwrap();
         assert_eq!(names, ["incarnation", "manifest", "wal-0000000001", "wal-0000000002", "wal-0000000003"]);
         for name in &names {
@@ -104,16 +106,38 @@ fn a_node_on_an_older_copy_of_its_folder_stops_and_does_not_start_again() {
         let (third, disk) = third_node(&world).await;
         let older = copy(&disk).await;
         restart(&world, third, &disk, 1).await.kill();
-        let (restored, ended) = start(&world, NODES[2], &older, 2).await.expect("the files belong together");
-        let reason = tokio::select! {
-            biased;
-            reason = ended => reason.unwrap(),
-            () = restored.platform.sleep(Duration::from_secs(60)) => panic!("the node still runs"),
-        };
-        assert!(reason.contains("an older copy"), "{reason}");
-        restored.kill();
-        assert_refused(&older, "the data folder").await;
+        assert_stops_for_good(&world, &older).await;
     });
+}
+
+#[test]
+fn a_copy_from_the_latest_run_is_detected_by_peers_that_have_restarted_since() {
+    simulate(async {
+        let (world, disks) = (World::default(), NODES.map(|_| MemoryDisk::default()));
+        let mut nodes = Vec::new();
+        for (node, disk) in NODES.into_iter().zip(&disks) {
+            nodes.push(start(&world, node, disk, 0).await.expect("an empty folder").0);
+        }
+        nodes[2].declare("orders").await;
+        let older = copy(&disks[2]).await;
+        nodes[2].declare("invoices").await;
+        nodes[0].platform.sleep(Duration::from_secs(1)).await;
+        nodes.into_iter().for_each(Process::kill);
+        start(&world, NODES[0], &disks[0], 1).await.expect("the folder is intact");
+        assert_stops_for_good(&world, &older).await;
+    });
+}
+
+async fn assert_stops_for_good(world: &World, older: &MemoryDisk) {
+    let (restored, ended) = start(world, NODES[2], older, 2).await.expect("the files belong together");
+    let reason = tokio::select! {
+        biased;
+        reason = ended => reason.unwrap(),
+        () = restored.platform.sleep(Duration::from_secs(60)) => panic!("the node still runs"),
+    };
+    assert!(reason.contains("an older copy"), "{reason}");
+    restored.kill();
+    assert_refused(older, "the data folder").await;
 }
 
 #[test]
@@ -132,7 +156,7 @@ fn an_empty_folder_gets_a_session_above_those_of_the_lost_one_whatever_the_clock
             reason = ended => reason.unwrap(),
             () = behind.platform.sleep(Duration::from_secs(60)) => panic!("the node waits for ever"),
         };
-        assert!(reason.contains("Start the node again"), "{reason}");
+        assert!(reason.contains("has to start again"), "{reason}");
         assert!(restart(&world, behind, &empty, 3).await.cluster.session() > lost);
     });
 }

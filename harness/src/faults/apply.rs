@@ -219,6 +219,9 @@ impl Nemesis {
                 }
                 return Vec::new();
             }
+            Trouble::LoseFile { prefix } => return self.lose_file(fault, nodes, prefix),
+            Trouble::BackUp => return self.back_up(fault, nodes),
+            Trouble::Restore => return self.restore(fault, nodes),
             Trouble::Misdirect { writes } => (Thing::Platter, Grip::Misdirect(*writes)),
             Trouble::ClockJump { by_nanos } => (Thing::WallClock, Grip::WallJump(*by_nanos)),
             Trouble::ClockDrift { gain } => (Thing::Clock, Grip::Rate(ClockRate::Drift(*gain))),

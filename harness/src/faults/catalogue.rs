@@ -164,6 +164,24 @@ pub const CATALOGUE: &[Listed] = &[
         r#"{ at = "5s", misdirect = { node = "one-follower:orders", writes = 1 }, for = "6s" }"#,
     ),
     listed(
+        "disk",
+        "lose-file",
+        "a file of the data folder disappears; the node must not start without data that it had synced",
+        r#"{ at = "5s", lose-file = { node = "one-follower:orders", prefix = "wal-" } }"#,
+    ),
+    listed(
+        "disk",
+        "back-up",
+        "the data folder is copied, for a later `restore`",
+        r#"{ at = "2s", back-up = { node = "all" } }"#,
+    ),
+    listed(
+        "disk",
+        "restore",
+        "the machine loses power and comes back with the data folder of its latest `back-up`",
+        r#"{ at = "5s", restore = { node = "one-follower:orders" }, for = "1s", may-miss = true }"#,
+    ),
+    listed(
         "clock",
         "clock-jump",
         "the wall clock jumps; it is set right at the end. A queue goes by the clock of its leader",

@@ -8,6 +8,7 @@ mod apply;
 mod catalogue;
 mod cluster_view;
 pub(crate) mod effect;
+mod folder;
 mod holds;
 mod nemesis;
 mod operator;

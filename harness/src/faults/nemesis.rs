@@ -24,7 +24,7 @@ use super::{
 use crate::{
     history::{EventKind, History, Nanos, NodeDown, nanos, recorder::Recorder},
     scenario::{AdminAction, DrawnStep, DrawnTarget, Happening, Scenario, Target, Trigger, resolve},
-    sim::{MachineId, World},
+    sim::{FolderCopy, MachineId, World},
 };
 
 /// A step whose target does not exist yet (a queue between two leaders) waits at most so long. Others do not wait for
@@ -57,6 +57,10 @@ pub struct Nemesis {
     watch: Watch,
     /// How many writes of each disk went astray.
     misdirected: BTreeMap<NodeId, u64>,
+    /// Nodes that have lost a file and have not exited since.
+    pub(super) missing_files: BTreeSet<NodeId>,
+    /// The latest copy of each node's data folder.
+    pub(super) backups: BTreeMap<NodeId, FolderCopy>,
     pub(super) active: Vec<Active>,
     pub(super) holds: Holds,
     pub(super) operator: Operator,
@@ -109,6 +113,8 @@ impl Nemesis {
             awaiting,
             watch: Watch::default(),
             misdirected: BTreeMap::new(),
+            missing_files: BTreeSet::new(),
+            backups: BTreeMap::new(),
             active: Vec::new(),
             holds,
             operator,
@@ -216,6 +222,10 @@ impl Nemesis {
     pub fn node_exited(&mut self, node: NodeId) {
         let told = self.stopping.remove(&node);
         let how = if told.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
+        // A missing file excuses an exit, but not a start with less data.
+        if told.is_none() && self.missing_files.remove(&node) {
+            self.recorder.record(EventKind::SyncedDataLost { node });
+        }
         self.recorder.record(EventKind::NodeDown { node, how });
         self.view.borrow_mut().node_down(node);
         self.release_all(Thing::Process(node, self.nodes[&node]));

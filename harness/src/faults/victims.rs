@@ -10,7 +10,7 @@ use warren::platform::NodeId;
 use super::wording::{Named, touched};
 use crate::{
     history::{ClientId, History, Victim},
-    scenario::{Action, AdminAction, Partition, Reset},
+    scenario::{Action, AdminAction, Partition, Reset, Trouble},
 };
 
 /// `cluster` are the nodes that are to run.
@@ -21,7 +21,7 @@ pub fn victims(action: &Action<Named>, cluster: &[NodeId], history: &History) ->
             cluster.iter().copied().map(Victim::Node).collect()
         }
         Action::Operate { admin_action, .. } if *admin_action != AdminAction::RemoveMember => BTreeSet::new(),
-        Action::Heal | Action::Restart { .. } => BTreeSet::new(),
+        Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: Trouble::BackUp, .. } => BTreeSet::new(),
         action => touched(action).into_iter().map(Victim::Node).collect(),
     }
 }

@@ -167,6 +167,10 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
             Trouble::Misdirect { writes } => {
                 format!("misdirect {writes} write{} of {}", plural(*writes), node.words)
             }
+            Trouble::LoseFile { prefix } if prefix.is_empty() => format!("delete a file of {}", node.words),
+            Trouble::LoseFile { prefix } => format!("delete a {prefix}* file of {}", node.words),
+            Trouble::BackUp => format!("back up the data folder of {}", node.words),
+            Trouble::Restore => format!("restore the data folder of {}", node.words),
             Trouble::ClockJump { by_nanos } => {
                 let way = if *by_nanos < 0 { "back" } else { "forward" };
                 let by = length(Duration::from_nanos(by_nanos.unsigned_abs()));

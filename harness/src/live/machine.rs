@@ -176,7 +176,13 @@ impl Machine {
                 Ailment::Trouble(Trouble::ClockFreeze { wall_only: true }) => wall_stands = true,
                 Ailment::Trouble(Trouble::ClockFreeze { wall_only: false }) => stands = true,
                 // They befall the files, once.
-                Ailment::Trouble(Trouble::BitRot { .. } | Trouble::Misdirect { .. }) => {}
+                Ailment::Trouble(
+                    Trouble::BitRot { .. }
+                    | Trouble::Misdirect { .. }
+                    | Trouble::LoseFile { .. }
+                    | Trouble::BackUp
+                    | Trouble::Restore,
+                ) => {}
             }
         }
         let nanos = |time: Duration| i64::try_from(time.as_nanos()).unwrap_or(i64::MAX);

@@ -60,7 +60,10 @@ fn possible_with_processes(action: &Action<Vec<Target>>, has_app: bool) -> bool 
         Action::Weather { weather, .. } => {
             matches!(weather, Weather::Latency(_) | Weather::Loss(_) | Weather::Bandwidth { .. })
         }
-        Action::Trouble { trouble: Trouble::Misdirect { .. }, .. } => false,
+        Action::Trouble {
+            trouble: Trouble::Misdirect { .. } | Trouble::LoseFile { .. } | Trouble::BackUp | Trouble::Restore,
+            ..
+        } => false,
         Action::PowerLoss { .. } | Action::DiskStall { .. } | Action::DiskSlow { .. } | Action::Trouble { .. } => {
             machine::is_within_reach()
         }

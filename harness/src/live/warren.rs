@@ -87,7 +87,7 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
             std::process::exit(0);
         })
         .map_err(|error| format!("cannot start: {error}"))?;
-    process::run(config, &plan.data, (Vec::new(), None), process::stop_signal())
+    process::run_as_program(config, &plan.data, (Vec::new(), None), process::stop_signal())
 }
 
 /// Starts the scenario's nodes, each with the program `program`, and goes on asking them who leads what.

@@ -172,6 +172,21 @@ pub enum Trouble {
     ClockFreeze {
         wall_only: bool,
     },
+    /// A drawn file disappears, among those whose names begin with `prefix`.
+    LoseFile {
+        prefix: String,
+    },
+    /// The data folder is copied, for a later [`Trouble::Restore`].
+    BackUp,
+    /// The machine loses power, and its data folder is replaced with the latest copy.
+    Restore,
+}
+
+impl Trouble {
+    /// Whether it destroys data that was synced.
+    pub(crate) fn loses_data(&self) -> bool {
+        matches!(self, Self::BitRot { .. } | Self::Misdirect { .. } | Self::LoseFile { .. } | Self::Restore)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,10 +279,9 @@ impl<N> Action<N> {
 
     /// Whether it does its work on a node that is down as well: it starts it, or takes from its disk.
     pub fn is_for_the_down(&self) -> bool {
-        let disk = |trouble: &Trouble| matches!(trouble, Trouble::BitRot { .. } | Trouble::Misdirect { .. });
         match self {
             Self::Restart { .. } | Self::Wipe { .. } => true,
-            Self::Trouble { trouble, .. } => disk(trouble),
+            Self::Trouble { trouble, .. } => trouble.loses_data() || *trouble == Trouble::BackUp,
             _ => false,
         }
     }
@@ -304,6 +318,9 @@ impl<N> Action<N> {
                 Trouble::ClockJump { .. } => "clock-jump",
                 Trouble::ClockDrift { .. } => "clock-drift",
                 Trouble::ClockFreeze { .. } => "clock-freeze",
+                Trouble::LoseFile { .. } => "lose-file",
+                Trouble::BackUp => "back-up",
+                Trouble::Restore => "restore",
             },
             Self::Client { trouble: ClientTrouble::Slow { .. }, .. } => "slow-consumer",
             Self::Client { trouble: ClientTrouble::Crash, .. } => "client-crash",

@@ -17,9 +17,8 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
     // A step that may miss need not take anything down; and who lost synced data owes nothing, or never starts again.
     let takes_down = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
     let takes_data = |action: &Action<_>| {
-        let trouble = |trouble: &Trouble| matches!(trouble, Trouble::BitRot { .. } | Trouble::Misdirect { .. });
         matches!(action, Action::Wipe { .. })
-            || matches!(action, Action::Trouble { trouble: what, .. } if trouble(what))
+            || matches!(action, Action::Trouble { trouble, .. } if trouble.loses_data())
     };
     let restarts = scenario.steps.iter().any(|step| !step.may_miss && takes_down(&step.action))
         && !scenario.steps.iter().any(|step| takes_data(&step.action));

@@ -79,6 +79,12 @@ pub(super) struct StepTable {
     pub(super) bit_rot: Field<BitRotTable>,
     /// Let a sector of a sync land in the place of another one.
     pub(super) misdirect: Field<MisdirectTable>,
+    /// Delete a file of a node's data folder.
+    pub(super) lose_file: Field<LoseFileTable>,
+    /// Copy a node's data folder, for a later `restore`.
+    pub(super) back_up: Field<NodeTable>,
+    /// Switch a node's machine off; it comes back with the data folder of its latest `back-up`.
+    pub(super) restore: Field<NodeTable>,
     /// Move a node's wall clock.
     pub(super) clock_jump: Field<ClockJumpTable>,
     /// Let a node's clocks and timers run at a wrong rate.
@@ -288,6 +294,15 @@ pub(super) struct MisdirectTable {
     /// How many. Default 1.
     #[schemars(range(min = 1, max = 1000))]
     pub(super) writes: Field<u64>,
+}
+
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
+#[schemars(extend("required" = ["node"]))]
+pub(super) struct LoseFileTable {
+    pub(super) node: Field<OneOrMany>,
+    /// The file is drawn among those whose names begin with this, such as `wal-` or `pages-`. Default: among all.
+    pub(super) prefix: Field<String>,
 }
 
 /// Exactly one of `forward` and `back`.

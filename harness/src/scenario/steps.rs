@@ -17,8 +17,8 @@ use super::{
 
 const ACTIONS: &str = "partition, one-way, kill, power-loss, disk-stall, disk-slow, reset, pause, heal, restart, \
     latency, loss, duplicate, reorder, bandwidth, black-hole, flap, rolling-restart, wipe, \
-    slow-cpu, disk-error, bit-rot, misdirect, clock-jump, clock-drift, clock-freeze, slow-consumer, client-crash, \
-    churn, channel-close, ignore-flow, transfer-leader, grow, shrink, add-member, remove-member";
+    slow-cpu, disk-error, bit-rot, misdirect, lose-file, back-up, restore, clock-jump, clock-drift, clock-freeze, \
+    slow-consumer, client-crash, churn, channel-close, ignore-flow, transfer-leader, grow, shrink, add-member, remove-member";
 
 /// Checks steps against the rest of the scenario.
 pub(super) struct Steps<'a> {
@@ -68,7 +68,10 @@ impl Steps<'_> {
                     | Action::Reset(_)
                     | Action::RollingRestart { .. }
                     | Action::Operate { .. }
-                    | Action::Trouble { trouble: Trouble::BitRot { .. }, .. }
+                    | Action::Trouble {
+                        trouble: Trouble::BitRot { .. } | Trouble::LoseFile { .. } | Trouble::BackUp,
+                        ..
+                    }
             )
         {
             let message = format!("`{}` has its own end", action.kind());
@@ -123,6 +126,9 @@ impl Steps<'_> {
             disk_error,
             bit_rot,
             misdirect,
+            lose_file,
+            back_up,
+            restore,
             clock_jump,
             clock_drift,
             clock_freeze,
@@ -161,6 +167,9 @@ impl Steps<'_> {
             ("disk-error", span(disk_error)),
             ("bit-rot", span(bit_rot)),
             ("misdirect", span(misdirect)),
+            ("lose-file", span(lose_file)),
+            ("back-up", span(back_up)),
+            ("restore", span(restore)),
             ("clock-jump", span(clock_jump)),
             ("clock-drift", span(clock_drift)),
             ("clock-freeze", span(clock_freeze)),
@@ -362,11 +371,8 @@ impl Steps<'_> {
                     | Action::PowerLoss { .. }
                     | Action::Wipe { .. }
                     | Action::Operate { admin_action: AdminAction::RemoveMember, .. }
-                    | Action::Trouble {
-                        trouble: Trouble::DiskError(_) | Trouble::BitRot { .. } | Trouble::Misdirect { .. },
-                        ..
-                    }
-            )
+                    | Action::Trouble { trouble: Trouble::DiskError(_), .. }
+            ) || matches!(&earlier.action, Action::Trouble { trouble, .. } if trouble.loses_data())
         };
         if matches!(step.action, Action::Restart { .. }) && !before.iter().any(takes_down) {
             let help = "put a `kill` or a `power-loss` before it".to_owned();

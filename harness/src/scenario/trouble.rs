@@ -88,6 +88,13 @@ impl Steps<'_> {
             (&at.value.node, Some(Trouble::BitRot { bits: value(&at.value.bits).unwrap_or(1) }))
         } else if let Field(Some(at)) = &table.misdirect {
             (&at.value.node, Some(Trouble::Misdirect { writes: value(&at.value.writes).unwrap_or(1) }))
+        } else if let Field(Some(at)) = &table.lose_file {
+            let prefix = at.value.prefix.0.as_ref().map(|prefix| prefix.value.clone()).unwrap_or_default();
+            (&at.value.node, Some(Trouble::LoseFile { prefix }))
+        } else if let Field(Some(at)) = &table.back_up {
+            (&at.value.node, Some(Trouble::BackUp))
+        } else if let Field(Some(at)) = &table.restore {
+            (&at.value.node, Some(Trouble::Restore))
         } else if let Field(Some(at)) = &table.clock_jump {
             if at.value.forward.0.is_some() == at.value.back.0.is_some() {
                 self.one_key_of(at.value.back.0.is_some(), &at.span, "a clock jump", "`forward` or `back`");

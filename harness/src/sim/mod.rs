@@ -36,7 +36,7 @@ use std::{future::Future, pin::Pin, time::Duration};
 pub use bare::BareTraffic;
 pub use chaos::ChaosCount;
 pub use clock::{ClockCounters, ClockRate};
-pub use disk::{DiskCounters, DiskFault, PowerLoss, SimDisk, SimDiskControl, SimFile};
+pub use disk::{DiskCounters, DiskFault, FolderCopy, PowerLoss, SimDisk, SimDiskControl, SimFile};
 pub use isolate::run_isolated;
 pub use log::{LogLine, listen};
 pub use machine::MachineCounters;

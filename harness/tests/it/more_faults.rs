@@ -266,6 +266,32 @@ fn rot_and_misdirection_are_counted() {
     bitten(&output, "misdirect 2 writes of n3 for 2s", "misdirected 2 sectors");
 }
 
+fn exits(output: &RunOutput, node: u64) -> bool {
+    let exit = EventKind::NodeDown { node: NodeId(node), how: ferret::history::NodeDown::Exited };
+    output.history.events.iter().any(|event| event.kind == exit)
+}
+
+#[test]
+fn a_node_that_has_lost_a_log_segment_does_not_start_again() {
+    let kill = r#"{ at = "2s", kill = { node = "n3" }, for = "500ms" }"#;
+    let output = Play::of(&format!(r#"{{ at = "1s", lose-file = {{ node = "n3", prefix = "wal-" }} }}, {kill}"#)).run();
+    assert_eq!(output.record.faults[0].effect, "deleted 1 file; n3 lost wal-0000000001");
+    assert!(exits(&output, 3));
+    passed(&output);
+    let output = Play::of(&format!(r#"{{ at = "1s", lose-file = {{ node = "n3", prefix = "x" }} }}, {kill}"#)).run();
+    assert!(!output.record.faults[0].bit && !exits(&output, 3));
+}
+
+#[test]
+fn a_node_that_is_restored_from_a_backup_stops() {
+    let restore = r#"{ at = "2s", restore = { node = "n3" }, for = "500ms" }"#;
+    let output = Play::of(&format!(r#"{{ at = "1s", back-up = {{ node = "n3" }} }}, {restore}"#)).run();
+    assert!(output.record.faults[1].effect.contains("restored "), "{:?}", output.record.faults);
+    assert!(exits(&output, 3));
+    passed(&output);
+    assert!(!Play::of(restore).run().record.faults[0].bit);
+}
+
 #[test]
 fn a_node_with_a_wrong_clock_rate_reads_it() {
     for (step, description) in [

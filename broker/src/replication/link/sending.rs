@@ -4,8 +4,11 @@ use std::{cell::Cell, io};
 
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, BufWriter, ReadHalf};
 
-use super::Peer;
-use crate::replication::wire::{FIRST_FRAME_BYTES_MAX, Frame};
+use super::{Peer, starts::Starts};
+use crate::{
+    level,
+    replication::wire::{FIRST_FRAME_BYTES_MAX, Frame},
+};
 
 /// So many bytes written count as a sign of life.
 const PROGRESS_BYTES: usize = 128 << 10;
@@ -30,11 +33,27 @@ pub(super) async fn hear_pongs<S: AsyncRead + AsyncWrite>(
     }
 }
 
-pub(super) async fn write_queue(peer: &Peer, writer: impl AsyncWrite + Unpin, unanswered: &Cell<u32>) -> io::Error {
+pub(super) async fn write_queue(
+    peer: &Peer,
+    starts: &Starts,
+    writer: impl AsyncWrite + Unpin,
+    unanswered: &Cell<u32>,
+) -> io::Error {
     // A thousand quiet groups have a thousand small things to say at once.
     let mut writer = BufWriter::with_capacity(GATHERED_BYTES, writer);
+    let reports_position = peer.level.get().is_some_and(|level| level >= level::HIBERNATION);
+    let mut reported = None;
     loop {
         let next = peer.queue.borrow_mut().pop();
+        // The position goes first, since the frame may acknowledge what was synced.
+        if next.is_some()
+            && reports_position
+            && let Some(position) = starts.own_position()
+            && reported.replace(position) != Some(position)
+            && let Err(error) = writer.write_all(&Frame::Synced(position).encode()).await
+        {
+            return error;
+        }
         let result = match next {
             Some(frame) => write_frame(&mut writer, &frame, unanswered).await,
             None => match writer.flush().await {

@@ -1,78 +1,147 @@
-//! Detects a data folder that was restored from an older copy.
+//! Detects a node that has lost log writes which it had synced: its folder is an older copy, or its log lost its end.
 //!
-//! Each handshake carries the sender's current start, and the latest start that the sender has seen of the receiver.
-//! A node whose start is not later than an earlier one on the same disk has lost data. Its peers refuse it, and it
-//! stops. Peers keep the starts in memory only.
+//! A node reports its synced log position ahead of every frame that depends on it. So a peer that has received an
+//! acknowledgement knows a position that includes it. Each handshake compares the position that a node recovered with
+//! the position that the peer has seen. Peers refuse a node that recovered less, and that node stops.
+//!
+//! Peers save the positions without an fsync. If that file is stale, torn or missing, less is detected, but no correct
+//! node is refused.
 
-use std::{cell::RefCell, collections::BTreeMap};
+use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::Links;
-use crate::{platform::NodeId, storage::Start};
+use crate::{
+    platform::{Disk, File, NodeId, OpenMode, Platform},
+    storage::{DiskId, LogPosition, PEERS_FILE},
+};
 
-/// Identifies one start of a node.
+/// The positions are saved at most this often.
+const SAVE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// More than the positions of any cluster take.
+const FILE_BYTES_MAX: usize = 1 << 16;
+
+/// One process of a node, and how far it has synced its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StartId {
+pub(crate) struct Run {
     disk: u64,
-    incarnation: u64,
-    /// Random: distinguishes two starts from copies of the same folder.
-    nonce: u64,
+    /// Drawn at random when the process starts.
+    process: u64,
+    /// The end of the log that the process found.
+    recovered: LogPosition,
+    synced: LogPosition,
 }
 
-impl StartId {
+impl Run {
     fn is_rollback_of(self, seen: Self) -> bool {
-        self != seen && self.disk == seen.disk && self.incarnation <= seen.incarnation
+        self.disk == seen.disk && self.process != seen.process && self.recovered < seen.synced
     }
 }
 
-/// The part of a handshake about starts. Older versions send none.
+/// The sender's run, and the latest run of the receiver that the sender knows. Older versions send neither.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HelloStarts {
-    sender: Option<StartId>,
-    receiver: Option<StartId>,
+    sender: Option<Run>,
+    receiver: Option<Run>,
 }
 
-/// The latest known start of each node, this one included.
+/// The latest known run of each node.
 #[derive(Default)]
 pub(super) struct Starts {
-    latest: RefCell<BTreeMap<NodeId, StartId>>,
+    own: RefCell<Option<Run>>,
+    peers: RefCell<BTreeMap<NodeId, Run>>,
+    changed: Notify,
     rolled_back: Notify,
 }
 
-impl Links {
-    /// Sets this node's start. Call it before the first connection.
-    pub(crate) fn set_start(&self, start: Start, nonce: u64) {
-        let id = StartId { disk: start.disk.0, incarnation: start.incarnation, nonce };
-        self.starts.latest.borrow_mut().insert(self.node, id);
+impl Starts {
+    pub(super) fn own_position(&self) -> Option<LogPosition> {
+        self.own.borrow().map(|run| run.synced)
     }
 
-    /// Waits until a peer reports a later start of this node on the same disk.
+    /// Records a position that arrived on the stream which `peer` opened with `hello`.
+    pub(super) fn record(&self, peer: NodeId, hello: HelloStarts, synced: LogPosition) {
+        if let Some(run) = self.peers.borrow_mut().get_mut(&peer)
+            && hello.sender.is_some_and(|sender| sender.process == run.process)
+        {
+            run.synced = run.synced.max(synced);
+            self.changed.notify_one();
+        }
+    }
+}
+
+impl Links {
+    /// Loads the peers' positions and keeps them saved. Call it before the first connection.
+    pub(crate) async fn track_positions<P: Platform>(
+        &self,
+        platform: &P,
+        disk: DiskId,
+        (recovered, synced): (LogPosition, LogPosition),
+    ) {
+        self.starts.own.replace(Some(Run { disk: disk.0, process: platform.random(), recovered, synced }));
+        let saved = load(platform.disk()).await.unwrap_or_default();
+        self.starts.peers.replace(saved);
+        let (starts, saver) = (self.starts.clone(), platform.clone());
+        platform.spawn("save-positions", async move {
+            loop {
+                starts.changed.notified().await;
+                let peers = starts.peers.borrow().clone();
+                if let Err(error) = save(saver.disk(), &peers).await {
+                    tracing::debug!(%error, "cannot save the log positions of the other nodes");
+                }
+                saver.sleep(SAVE_INTERVAL).await;
+            }
+        });
+    }
+
+    /// This node's log is durable up to `position`.
+    pub(crate) fn set_synced(&self, position: LogPosition) {
+        if let Some(run) = self.starts.own.borrow_mut().as_mut() {
+            run.synced = position;
+        }
+    }
+
+    /// Waits until a peer reports that this node had synced more than it recovered.
     pub(crate) async fn rolled_back(&self) {
         self.starts.rolled_back.notified().await;
     }
 
     pub(super) fn hello_starts(&self, peer: Option<NodeId>) -> HelloStarts {
-        let latest = self.starts.latest.borrow();
-        HelloStarts {
-            sender: latest.get(&self.node).copied(),
-            receiver: peer.and_then(|peer| latest.get(&peer).copied()),
-        }
+        let receiver = peer.and_then(|peer| self.starts.peers.borrow().get(&peer).copied());
+        HelloStarts { sender: *self.starts.own.borrow(), receiver }
     }
 
-    /// Records the peer's start. Returns the node that runs on an older copy of its folder, if either does.
+    /// Records the peer's run. Returns the node that has lost synced writes, if either has.
     pub(super) fn find_rollback(&self, peer: NodeId, hello: HelloStarts) -> Option<NodeId> {
-        let mut latest = self.starts.latest.borrow_mut();
-        if latest.get(&self.node).zip(hello.receiver).is_some_and(|(own, seen)| own.is_rollback_of(seen)) {
+        if self.starts.own.borrow().zip(hello.receiver).is_some_and(|(own, seen)| own.is_rollback_of(seen)) {
             self.starts.rolled_back.notify_one();
             return Some(self.node);
         }
-        let start = hello.sender?;
-        if latest.get(&peer).is_some_and(|seen| start.is_rollback_of(*seen)) {
-            return Some(peer);
+        let mut run = hello.sender?;
+        let mut peers = self.starts.peers.borrow_mut();
+        match peers.get(&peer) {
+            Some(seen) if run.is_rollback_of(*seen) => return Some(peer),
+            Some(seen) if run.process == seen.process => run.synced = run.synced.max(seen.synced),
+            _ => {}
         }
-        latest.insert(peer, start);
+        peers.insert(peer, run);
+        self.starts.changed.notify_one();
         None
     }
+}
+
+/// The file holds the runs, then the CRC32C of their encoding.
+async fn save<D: Disk>(disk: &D, peers: &BTreeMap<NodeId, Run>) -> std::io::Result<()> {
+    let mut bytes = postcard::to_stdvec(peers).expect("numbers always encode");
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    disk.open(PEERS_FILE, OpenMode::CreateIfMissing).await?.write_at(0, &bytes).await
+}
+
+async fn load<D: Disk>(disk: &D) -> Option<BTreeMap<NodeId, Run>> {
+    let bytes = disk.open(PEERS_FILE, OpenMode::Existing).await.ok()?.read_at(0, FILE_BYTES_MAX).await.ok()?;
+    let (peers, rest) = postcard::take_from_bytes(&bytes).ok()?;
+    rest.starts_with(&crc32c::crc32c(&bytes[..bytes.len() - rest.len()]).to_le_bytes()).then_some(peers)
 }

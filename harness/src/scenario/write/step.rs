@@ -121,7 +121,8 @@ impl Scenario {
                     }
                     Trouble::ClockDrift { gain } => format!(", rate = {}", 1.0 + f64::from(*gain) / 1e6),
                     Trouble::ClockFreeze { wall_only: true } => ", what = \"wall\"".to_owned(),
-                    Trouble::ClockFreeze { wall_only: false } => String::new(),
+                    Trouble::LoseFile { prefix } => format!(", prefix = {}", quoted(prefix)),
+                    Trouble::ClockFreeze { wall_only: false } | Trouble::BackUp | Trouble::Restore => String::new(),
                 };
                 format!("{{ {}{how} }}", node(nodes))
             }

@@ -77,7 +77,7 @@ pub struct DiskCounters {
 
 /// The handle with which the world breaks a disk and asks what came of it.
 #[derive(Clone)]
-pub struct SimDiskControl(Rc<DiskState>);
+pub struct SimDiskControl(pub(super) Rc<DiskState>);
 
 impl SimDiskControl {
     pub(in crate::sim) fn new(disk: Rc<DiskState>) -> Self {

@@ -16,6 +16,7 @@
 
 mod contents;
 mod fault;
+mod folder;
 mod unsynced;
 
 use std::{
@@ -33,6 +34,7 @@ use warren::platform::{Disk, File, OpenMode};
 
 pub use contents::{Contents, Loss, SECTOR_BYTES, SyncPlan, WrittenSector};
 pub use fault::{DiskCounters, DiskFault, PowerLoss, SimDiskControl};
+pub use folder::FolderCopy;
 
 use super::{MachineId, TraceKind, dice::Dice, world::Shared};
 
