@@ -30,7 +30,7 @@ pub(crate) const HYPHENS: u32 = DEFAULT_LIMIT;
 /// A policy can be for one type of queue, and can set priorities and a single active consumer.
 pub(crate) const WIDER_POLICIES: u32 = 5;
 
-/// Nodes exchange node heartbeats, and idle Raft groups hibernate. Nothing of this is stored.
+/// Nodes exchange node heartbeats and log positions, and idle Raft groups hibernate. Nothing of this is in a log.
 pub(crate) const HIBERNATION: u32 = 6;
 
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.

@@ -16,6 +16,11 @@ use crate::{
 /// The longest that a chaos point holds a sync: far less than a disk that stalls.
 const FLUSH_DELAY_MAX: Duration = Duration::from_millis(100);
 
+/// The search for groups that pin old segments visits every group. It waits until the batches since the last search
+/// have paid for it at these rates, so that the cost of a batch does not grow with the number of idle groups.
+const GROUPS_SCANNED_PER_BATCH: usize = 32;
+const BYTES_PER_SCANNED_GROUP: usize = 256;
+
 /// Writes the batches that arrive on `batches`, and reports each one's sync, until the first error.
 pub(crate) async fn run<P: Platform>(
     platform: P,
@@ -24,6 +29,7 @@ pub(crate) async fn run<P: Platform>(
     inputs: mpsc::UnboundedSender<Input>,
     links: Links,
 ) {
+    let mut scan_credit = 0;
     while let Some(mut records) = batches.recv().await {
         if platform.chance(Chaos::BatchSplit)
             && let Some(rest) = second_half(&mut records)
@@ -46,7 +52,17 @@ pub(crate) async fn run<P: Platform>(
             Ok(()) if early => {}
             Ok(()) => {
                 let short = pages.room().is_short();
-                let pinning = if short { wal.pinning_groups_of_a_small_log() } else { wal.pinning_groups() };
+                scan_credit += GROUPS_SCANNED_PER_BATCH
+                    + records.iter().map(Record::bytes).sum::<usize>() / BYTES_PER_SCANNED_GROUP;
+                let is_due = scan_credit >= wal.group_count() || records.is_empty();
+                let pinning = match (is_due, short) {
+                    (false, _) => Vec::new(),
+                    (true, true) => wal.pinning_groups_of_a_small_log(),
+                    (true, false) => wal.pinning_groups(),
+                };
+                if is_due {
+                    scan_credit = 0;
+                }
                 report(&inputs, Input::Persisted(Persisted { pinning }));
             }
             Err(error) => return report(&inputs, Input::LogFailed(LogError(error))),

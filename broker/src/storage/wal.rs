@@ -259,6 +259,10 @@ impl<D: Disk> Wal<D> {
         self.pinning(1)
     }
 
+    pub(crate) fn group_count(&self) -> usize {
+        self.groups.len()
+    }
+
     fn pinning(&self, floor: u64) -> Vec<GroupId> {
         let segments: Vec<Segment> = self.segments.iter().copied().collect();
         compaction::pinning(&self.groups, &segments, self.config.segment_bytes, floor)

@@ -83,6 +83,7 @@ def main():
         cluster.log(node).unlink()
         (options.folder / node / "lock").unlink()
         (options.folder / node / "reserve").unlink(missing_ok=True)
+        (options.folder / node / "peers").unlink(missing_ok=True)
         for log in (options.folder / node).glob("wal-*"):
             # A log is extended by zeros before they are needed.
             written = len(log.read_bytes().rstrip(b"\0"))
