@@ -19,6 +19,8 @@ pub(crate) struct NodeHeartbeat {
     pub receives_from: BTreeSet<NodeId>,
     /// The peers that the sender reaches in both directions.
     pub reaches: BTreeSet<NodeId>,
+    /// The peers from which a part of a large frame has arrived since the last heartbeat.
+    pub receives_large: BTreeSet<NodeId>,
     /// False while the sender is drained, stopping, or waiting for a stalled disk.
     pub can_lead: bool,
 }
@@ -32,6 +34,7 @@ pub(super) struct Contacts {
     peers: BTreeMap<NodeId, Contact>,
     /// The result of the last [`Self::take_changes`]: the process of each peer that was reached.
     reported: BTreeMap<NodeId, u64>,
+    receives_large: BTreeSet<NodeId>,
 }
 
 struct Contact {
@@ -41,7 +44,14 @@ struct Contact {
 
 impl Contacts {
     pub(super) fn new(node: NodeId, process: u64, timeout: usize) -> Self {
-        Self { node, process, timeout, peers: BTreeMap::new(), reported: BTreeMap::new() }
+        Self {
+            node,
+            process,
+            timeout,
+            peers: BTreeMap::new(),
+            reported: BTreeMap::new(),
+            receives_large: BTreeSet::new(),
+        }
     }
 
     pub(super) fn tick(&mut self) {
@@ -59,6 +69,12 @@ impl Contacts {
         if let Some(contact) = self.peers.get_mut(&from) {
             contact.silent_ticks = 0;
         }
+    }
+
+    /// A part of a large frame has arrived.
+    pub(super) fn note_large_frame(&mut self, from: NodeId) {
+        self.note_traffic(from);
+        self.receives_large.insert(from);
     }
 
     /// The peer's process has exited.
@@ -106,10 +122,11 @@ impl Contacts {
     }
 
     /// This node's own heartbeat.
-    pub(super) fn heartbeat(&self, can_lead: bool) -> NodeHeartbeat {
+    pub(super) fn heartbeat(&mut self, can_lead: bool) -> NodeHeartbeat {
         let receives_from = self.peers.keys().copied().filter(|peer| self.silent_ticks(*peer) < self.timeout).collect();
         let reaches = self.reached().map(|(peer, _)| peer).collect();
-        NodeHeartbeat { process: self.process, receives_from, reaches, can_lead }
+        let receives_large = std::mem::take(&mut self.receives_large);
+        NodeHeartbeat { process: self.process, receives_from, reaches, receives_large, can_lead }
     }
 }
 
@@ -124,7 +141,13 @@ mod tests {
     }
 
     fn reaching(numbers: &[u64]) -> NodeHeartbeat {
-        NodeHeartbeat { process: 7, receives_from: nodes(numbers), reaches: nodes(numbers), can_lead: true }
+        NodeHeartbeat {
+            process: 7,
+            receives_from: nodes(numbers),
+            reaches: nodes(numbers),
+            receives_large: nodes(&[]),
+            can_lead: true,
+        }
     }
 
     #[test]

@@ -205,7 +205,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.wake(group);
                 self.hear(from, group, word);
             }
-            Input::NodeHeartbeat { from, heartbeat } => self.contacts.record(from, heartbeat),
+            Input::NodeHeartbeat { from, heartbeat } => self.receive_node_heartbeat(from, heartbeat),
             Input::Hibernation { from, group, message } => self.receive_hibernation(from, group, message),
             Input::Wake(group) => self.wake(group),
             Input::Forwarded { group, command } => self.propose(group, command),
@@ -214,7 +214,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             Input::Page { from, group, place, contents, index } => self.take_page(from, group, place, contents, index),
             Input::PagesWritten => self.pages_written(),
             Input::Moving(peer) => {
-                self.contacts.note_traffic(peer);
+                self.contacts.note_large_frame(peer);
                 self.moving.insert(peer);
             }
             Input::Connected(peer) => {

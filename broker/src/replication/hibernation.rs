@@ -19,6 +19,7 @@ use crate::{
     level,
     platform::{Chaos, GroupId, NodeId, Platform, Sabotage},
     replication::{
+        contacts::NodeHeartbeat,
         driver::Driver,
         group::Group,
         host::Host,
@@ -156,6 +157,20 @@ impl<P: Platform, H: Host> Driver<P, H> {
             let Some(id) = self.hibernation.scheduled.pop_first() else { break };
             self.wake(id);
         }
+    }
+
+    /// A hibernating follower does not answer while the frames that would wake it wait behind a large one. Its node
+    /// heartbeat then counts for the leader's quorum check.
+    pub(super) fn receive_node_heartbeat(&mut self, from: NodeId, heartbeat: NodeHeartbeat) {
+        if heartbeat.receives_large.contains(&self.config.node) {
+            for id in self.led() {
+                let group = self.groups.get_mut(&id).expect("listed a moment ago");
+                if let Some(progress) = group.node.raft.mut_prs().get_mut(from.0) {
+                    progress.recent_active = true;
+                }
+            }
+        }
+        self.contacts.record(from, heartbeat);
     }
 
     /// Schedules the groups that `peer` leads, and the groups that this node leads, in which `peer` may have to catch up.

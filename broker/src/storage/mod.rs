@@ -33,6 +33,7 @@ pub use incarnation::{DiskId, Start, next_start};
 pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
 pub(crate) use pages::{begin_naming, count_named, named_in};
+pub use reserve::RESERVE_FILE;
 pub use wal::{Wal, WalConfig};
 
 /// Removes the whole log, for a planted bug: nothing that the node promised is left.

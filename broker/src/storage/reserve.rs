@@ -4,7 +4,8 @@ use std::{io, time::Duration};
 
 use crate::platform::{Disk, File, OpenMode, Platform};
 
-const NAME: &str = "reserve";
+/// The name of the file that holds the reserved space.
+pub const RESERVE_FILE: &str = "reserve";
 
 /// The reserve is this fraction of `--disk-free-limit`, up to [`BYTES_MAX`].
 const LIMIT_DIVISOR: u64 = 16;
@@ -16,7 +17,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// Deletes the reserve if the disk has less space left than the reserve takes.
 pub(crate) async fn release_if_full<D: Disk>(disk: &D) -> io::Result<()> {
     let Some(free) = disk.free().await? else { return Ok(()) };
-    let file = match disk.open(NAME, OpenMode::Existing).await {
+    let file = match disk.open(RESERVE_FILE, OpenMode::Existing).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
@@ -24,7 +25,7 @@ pub(crate) async fn release_if_full<D: Disk>(disk: &D) -> io::Result<()> {
         tracing::warn!("the disk is full: using the reserved space to start and serve consumers");
         // Truncation frees the space at once; removal frees it in the background.
         file.set_len(0).await?;
-        disk.remove(NAME).await?;
+        disk.remove(RESERVE_FILE).await?;
         disk.sync_names().await?;
     }
     Ok(())
@@ -44,7 +45,7 @@ async fn try_establish<D: Disk>(disk: &D, bytes: u64, disk_min: u64) -> io::Resu
     if free < disk_min.saturating_add(bytes) {
         return Ok(false);
     }
-    let file = disk.open(NAME, OpenMode::CreateIfMissing).await?;
+    let file = disk.open(RESERVE_FILE, OpenMode::CreateIfMissing).await?;
     if file.size().await? < bytes {
         file.write_at(0, &vec![0; bytes as usize]).await?;
         file.sync().await?;

@@ -5,7 +5,10 @@
 use std::collections::BTreeMap;
 
 use ferret_reports::{DiskSample, LinkSample};
-use warren::{platform::NodeId, storage::PAGE_FILE_PREFIX};
+use warren::{
+    platform::NodeId,
+    storage::{PAGE_FILE_PREFIX, RESERVE_FILE},
+};
 
 use crate::{
     history::{Nanos, Samples, Stored},
@@ -112,7 +115,8 @@ impl Sampler {
     pub fn stored(&self, world: &World) -> Vec<Stored> {
         let stored = |&node: &MachineId| {
             let pages = world.disk(node).stored_bytes_in(PAGE_FILE_PREFIX);
-            Stored { log: world.disk(node).stored_bytes() - pages, pages }
+            let reserve = world.disk(node).stored_bytes_in(RESERVE_FILE);
+            Stored { log: world.disk(node).stored_bytes() - pages - reserve, pages }
         };
         self.nodes.iter().map(stored).collect()
     }
