@@ -342,7 +342,11 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     let session = Session { node: config.node, incarnation };
     let (handle, inputs) = DriverHandle::channel();
     let links = Links::new(config.node, &config.peers[&config.node], fingerprint(&founders));
-    links.track_positions(&platform, start.disk, (wal.recovered_position(), wal.synced_position())).await;
+    // Peers would stop a node with one of these bugs before a checker sees it.
+    let drops_data = [Sabotage::MissingSegmentIgnored, Sabotage::CorruptStartsEmpty, Sabotage::DamageCut];
+    if !drops_data.into_iter().any(|bug| platform.sabotaged(bug)) {
+        links.track_positions(&platform, start.disk, (wal.recovered_position(), wal.synced_position())).await;
+    }
     let cluster_config = ClusterConfig {
         resend_after: config.resend_after,
         node_lost_after: config.node_lost_after,

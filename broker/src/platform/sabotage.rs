@@ -268,7 +268,7 @@ planted! {
     SnapshotBeforePages, "snapshot-before-pages", "a snapshot goes to the log before the pages that it names are on disk", ["liveness", "durability", "no-confirmed-loss"];
     PageFileTwice, "page-file-twice", "a restarted node gives its next file of messages the number of its last one", ["liveness", "durability"];
     // Hibernation.
-    HibernatesAhead, "hibernates-ahead", "a group hibernates although a follower lacks entries or the commit index", ["liveness"];
+    LostLeaderUnnoticed, "lost-leader-unnoticed", "a hibernating follower does not wake when the node of its leader is lost", ["liveness"];
     FollowerNeverWakes, "follower-never-wakes", "a follower that has hibernated never starts an election again", ["liveness"];
     ReturnedNodeUnwoken, "returned-node-unwoken", "a hibernating leader does not wake for a node that returns and has to catch up", ["liveness"];
     // Damage.

@@ -176,7 +176,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     /// Schedules the groups that `peer` leads, and the groups that this node leads, in which `peer` may have to catch up.
     pub(super) fn schedule_dependents(&mut self, peer: NodeId) {
         let forgets = self.platform.sabotaged(Sabotage::ReturnedNodeUnwoken);
-        self.schedule_wake(|group| group.election.leader() == Some(peer) || group.leads() && !forgets);
+        let sleeps_on = self.platform.sabotaged(Sabotage::LostLeaderUnnoticed);
+        self.schedule_wake(|group| group.election.leader() == Some(peer) && !sleeps_on || group.leads() && !forgets);
     }
 
     /// Wakes the hibernating groups that `wanted` selects, at a limited rate.
@@ -250,11 +251,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 
     fn can_hibernate(&self, group: &Group) -> bool {
-        let careless = self.platform.sabotaged(Sabotage::HibernatesAhead);
         let is_ready = |member: NodeId| {
             let is_older = self.links.level(member).is_some_and(|level| level < level::HIBERNATION);
             // The group is woken when an unreachable member returns.
-            let is_served = !self.contacts.reaches(member) || group.is_current(member) || careless;
+            let is_served = !self.contacts.reaches(member) || group.is_current(member);
             member == self.config.node || !is_older && is_served
         };
         group.is_settled()
@@ -283,7 +283,6 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let HibernationMessage::Hibernate { term, index } = message else { return self.wake(id) };
         let raft = &group.node.raft;
         let is_current = raft.raft_log.last_index() == index && group.is_settled();
-        let is_current = is_current || self.platform.sabotaged(Sabotage::HibernatesAhead);
         if (raft.term, raft.leader_id) == (term, from.0) && is_current && self.contacts.reaches(from) {
             (group.activity.hibernating, group.activity.leader_process) = (true, self.contacts.process(from));
             self.hibernation.awake.remove(&id);

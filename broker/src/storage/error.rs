@@ -12,9 +12,10 @@ pub enum StorageError {
     /// Synced data is missing or altered. Cutting it off could forget a vote or a confirmed message, so the node does
     /// not start.
     #[error(
-        "{file} is damaged at byte {offset}: {detail}. The damaged part was acknowledged as durable, so this node cannot \
-         start from it. Put back the latest version of it, or move the folder away and start the node on an empty one: it \
-         then copies the data from the other nodes"
+        "{file} is damaged{}: {detail}. This node has acknowledged that data as durable, so it cannot start without it. \
+         Put back the latest version, or move the folder away and start the node on an empty one: it then copies the \
+         data from the other nodes",
+        if *offset > 0 { format!(" at byte {offset}") } else { String::new() }
     )]
     Corrupt { file: String, offset: u64, detail: String },
     /// A node that spoke with another's votes and log would break what that one has promised.
