@@ -5,6 +5,7 @@ use std::{cmp::Ordering, collections::BTreeMap};
 use serde_json::{Map, Value as Json, json};
 
 use super::answer::Answer;
+use crate::routing::{MatchBudget, compile_pattern, is_found};
 
 const PAGE_SIZE: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
@@ -20,9 +21,13 @@ pub(super) fn listed(mut items: Vec<Json>, query: &BTreeMap<String, String>) -> 
     if let Some(name) = asked("name").filter(|_| asked("page").is_some()) {
         let pattern =
             if asked("use_regex") == Some("true") { name.to_owned() } else { fancy_regex::escape(name).into() };
-        let pattern = crate::routing::compile_pattern(&format!("(?i){pattern}"))
+        let pattern = compile_pattern(&format!("(?i){pattern}"))
             .map_err(|error| Answer::bad_request(format!("name is no regular expression: {error}")))?;
-        items.retain(|item| item["name"].as_str().is_some_and(|text| pattern.is_match(text).unwrap_or(false)));
+        let budget = MatchBudget::for_one_request();
+        items.retain(|item| !budget.is_spent() && item["name"].as_str().is_some_and(|text| is_found(&pattern, text)));
+        if budget.is_spent() {
+            return Err(Answer::bad_request(format!("name is too costly to match: {name}; use a simpler pattern")));
+        }
     }
     if let Some(column) = asked("sort") {
         items.sort_by(|a, b| compare(at(a, column), at(b, column)));

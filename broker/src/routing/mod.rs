@@ -30,6 +30,7 @@ pub use command::{MetaCommand, MetaEffect, MetaOperation, MetaOutcome};
 pub(crate) use delay::{DELAY, ahead, waiting_queue};
 pub use exchange::{ALTERNATE_EXCHANGE, Binding, Destination, Exchange, ExchangeKind, ExchangeSpec};
 pub use pattern::compile_pattern;
+pub(crate) use pattern::{MatchBudget, is_found};
 pub(crate) use placement::place_around;
 pub use placement::{DEFAULT_GROUP_SIZE, Placement, place};
 pub use policy::{AppliesTo, Policies, Policy, PolicyKey};

@@ -207,8 +207,7 @@ impl Policies {
             key.operator == operator
                 && key.vhost == vhost
                 && policy.applies_to.includes(kind)
-                // A pattern that takes too long to try fits nothing.
-                && pattern.is_match(name).unwrap_or(false)
+                && super::is_found(pattern, name)
         };
         let best = self.all.iter().filter(fits).reduce(
             |best, next| {
