@@ -33,5 +33,8 @@ pub(crate) const WIDER_POLICIES: u32 = 5;
 /// Nodes exchange node heartbeats, and idle Raft groups hibernate. Nothing of this is stored.
 pub(crate) const HIBERNATION: u32 = 6;
 
+/// An operation on another node's transient queue carries the client's virtual host. Nothing of this is stored.
+pub(crate) const VHOST_IN_MAIL: u32 = 6;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
 pub(crate) const OWN: u32 = HIBERNATION;

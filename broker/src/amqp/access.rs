@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     platform::Platform,
-    routing::{ExchangeKind, Named, Right, User, equal_in_constant_time, split},
+    routing::{ExchangeKind, Named, Right, User, equal_in_constant_time},
 };
 
 /// The user that everybody knows.
@@ -196,8 +196,8 @@ impl<P: Platform> Channel<P> {
 
     /// The same for a queue, where an empty name means the one declared last on this channel.
     pub(super) async fn permit_queue(&mut self, right: Right, name: &str) -> Result<(), AmqpError> {
-        let name = split(&self.queue_name(name)?).1.to_owned();
-        self.permit(right, Kind::Queue, &name).await
+        let name = self.queue_name(name)?;
+        self.permit(right, Kind::Queue, name.name()).await
     }
 
     /// # Errors

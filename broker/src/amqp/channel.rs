@@ -34,7 +34,7 @@ use crate::{
     cluster::{ChannelEvent, ChannelStatus, Cluster, Events},
     platform::{Chaos, GroupId, Platform, Sabotage},
     queue::{ChannelKey, ConsumerKey, Delivery, Operation, Outcome},
-    routing::{MetaOperation, MetaOutcome},
+    routing::{FullName, MetaOperation, MetaOutcome},
     seats::Seat,
 };
 
@@ -113,7 +113,7 @@ pub(super) struct Channel<P: Platform> {
     /// Where replies to `amq.rabbitmq.reply-to` go: a queue's name, and its consumer.
     pub(super) replies: Option<(String, u64)>,
     /// What an empty queue name stands for.
-    pub(super) last_queue: Option<String>,
+    pub(super) last_queue: Option<FullName>,
     /// A queue that has more publishes waiting than it should; no request is taken until it has caught up.
     pub(super) backlogged: Option<GroupId>,
     /// How many more queues than one each the messages of this turn went to: that is work as well.
@@ -152,6 +152,7 @@ pub(super) struct QueueGone;
 impl<P: Platform> Channel<P> {
     pub(super) fn new(parts: Parts<P>) -> Self {
         parts.server.tally.add(Counted::ChannelsOpened, 1);
+        parts.server.cluster.confine_channel(parts.id, &parts.vhost);
         Self {
             parts,
             confirms: None,

@@ -136,7 +136,7 @@ impl<P: Platform> Channel<P> {
         let id = self.parts.server.next_consumer();
         let consumer = Consumer {
             tag: tag.clone(),
-            queue: name.clone(),
+            queue: name.to_string(),
             group: queue.group,
             acks: acks(consume.no_ack),
             prefetch: self.wanted_prefetch().filter(|_| !consume.no_ack),
@@ -174,7 +174,7 @@ impl<P: Platform> Channel<P> {
             Ok(_) => {}
         }
         if for_replies {
-            self.replies = Some((name, id));
+            self.replies = Some((wanted, id));
         }
         if !consume.nowait {
             self.reply_basic(Basic::ConsumeOk(basic::ConsumeOk { consumer_tag: tag.into() }));
@@ -230,8 +230,9 @@ impl<P: Platform> Channel<P> {
                 Ok(_) if acks == Acks::Manual => {}
                 Ok(_) => {
                     let text = format!(
-                        "queue '{name}' may have answered with a message that is lost by now, for it \
-                                        needed no ack: get again"
+                        "queue '{}' may have answered with a message that is lost by now, for it needed no ack: get \
+                         again",
+                        name.name()
                     );
                     return Err(AmqpError::new(ReplyCode::ResourceLocked, text));
                 }
@@ -381,7 +382,7 @@ impl<P: Platform> Channel<P> {
         }
         let name = self.cluster().private_name(REPLIES);
         let spec = QueueSpec { durable: false, exclusive: true, auto_delete: true, ..QueueSpec::default() };
-        self.cluster().declare_private(&name, &spec, &self.parts.vhost, self.parts.connection);
+        self.cluster().declare_private(&self.full_name(&name), &spec, self.parts.connection);
         Ok(name)
     }
 

@@ -18,8 +18,8 @@ use crate::{
     platform::{GroupId, Platform, Sabotage},
     queue::{Operation, Outcome},
     routing::{
-        Binding, DEFAULT_GROUP_SIZE, Destination, Home, MetaOperation, MetaOutcome, Named, QueueRecord, QueueSpec,
-        Refusal, Right, Value, split,
+        Binding, DEFAULT_GROUP_SIZE, Destination, FullName, Home, MetaOperation, MetaOutcome, Named, QueueRecord,
+        QueueSpec, Refusal, Right, Value, split,
     },
 };
 
@@ -44,9 +44,9 @@ impl<P: Platform> Channel<P> {
                 let (queue, record) = self.existing_queue(bind.queue.as_str()).await?;
                 self.cluster().register(&queue, record);
                 let routing_key = self.routing_key(bind.queue.as_str(), bind.routing_key.as_str())?;
-                let exchange = self.full_name(bind.exchange.as_str());
+                let exchange = self.full_name(bind.exchange.as_str()).into();
                 let arguments = arguments(&bind.arguments);
-                let binding = Binding { to: Destination::Queue(queue), routing_key, arguments };
+                let binding = Binding { to: Destination::Queue(queue.into()), routing_key, arguments };
                 self.change_meta(MetaOperation::Bind { exchange, binding }).await?;
                 if !bind.nowait {
                     self.reply_queue(QueueMethod::BindOk(queue::BindOk {}));
@@ -63,9 +63,9 @@ impl<P: Platform> Channel<P> {
                 let routing_key = self.routing_key(unbind.queue.as_str(), unbind.routing_key.as_str())?;
                 let exchange = self.full_name(unbind.exchange.as_str());
                 let arguments = arguments(&unbind.arguments);
-                let binding = Binding { to: Destination::Queue(queue), routing_key, arguments };
+                let binding = Binding { to: Destination::Queue(queue.into()), routing_key, arguments };
                 self.let_letters_pass(&exchange).await;
-                self.change_meta(MetaOperation::Unbind { exchange, binding }).await?;
+                self.change_meta(MetaOperation::Unbind { exchange: exchange.into(), binding }).await?;
                 self.reply_queue(QueueMethod::UnbindOk(queue::UnbindOk {}));
                 Ok(())
             }
@@ -85,13 +85,15 @@ impl<P: Platform> Channel<P> {
         if !queue.is_empty() || !routing_key.is_empty() {
             return Ok(routing_key.to_owned());
         }
-        Ok(split(&self.queue_name("")?).1.to_owned())
+        Ok(self.queue_name("")?.name().to_owned())
     }
 
     async fn declare_queue(&mut self, declare: &queue::Declare) -> Result<(), AmqpError> {
         let wanted = declare.queue.as_str();
         let (name, counts) = if wanted.starts_with(REPLY_TO) {
-            (wanted.to_owned(), self.count_replies(wanted).await?)
+            let name = self.full_name(wanted);
+            let counts = self.count_replies(&name).await?;
+            (name, counts)
         } else if declare.passive {
             let (name, queue) = self.existing_queue(wanted).await?;
             match self.counts(queue.group).await {
@@ -108,21 +110,20 @@ impl<P: Platform> Channel<P> {
                 return Err(AmqpError::new(ReplyCode::AccessRefused, text));
             }
             let name = match wanted {
-                "" if declare.exclusive => self.cluster().private_name(GENERATED),
+                "" if declare.exclusive => self.full_name(&self.cluster().private_name(GENERATED)),
                 "" => self.full_name(&self.cluster().shared_name()),
                 wanted => self.full_name(wanted),
             };
             let spec = queue_spec(&name, declare)?;
-            let own_name = split(&name).1.to_owned();
-            self.permit(Right::Configure, Kind::Queue, &own_name).await?;
+            self.permit(Right::Configure, Kind::Queue, name.name()).await?;
             self.parts.server.tally.add(Counted::QueuesDeclared, 1);
             if let Some(exchange) = spec.arguments.get("x-dead-letter-exchange").and_then(Value::as_text) {
                 let exchange = exchange.to_owned();
-                self.permit(Right::Read, Kind::Queue, &own_name).await?;
+                self.permit(Right::Read, Kind::Queue, name.name()).await?;
                 self.permit(Right::Write, Kind::Exchange, &exchange).await?;
             }
             let counts = if spec.exclusive && wanted.is_empty() {
-                self.cluster().declare_private(&name, &spec, &self.parts.vhost, self.parts.connection);
+                self.cluster().declare_private(&name, &spec, self.parts.connection);
                 Counts { ready: 0, consumers: 0 }
             } else {
                 self.ensure_queue(&name, spec).await?
@@ -132,7 +133,7 @@ impl<P: Platform> Channel<P> {
         self.last_queue = Some(name.clone());
         if !declare.nowait {
             self.reply_queue(QueueMethod::DeclareOk(queue::DeclareOk {
-                queue: split(&name).1.into(),
+                queue: name.name().into(),
                 message_count: saturated(counts.ready),
                 consumer_count: saturated(counts.consumers),
             }));
@@ -141,8 +142,8 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Whoever is to reply may ask whether anybody still waits for it.
-    async fn count_replies(&mut self, name: &str) -> Result<Counts, AmqpError> {
-        if name == REPLY_TO {
+    async fn count_replies(&mut self, name: &FullName) -> Result<Counts, AmqpError> {
+        if name.name() == REPLY_TO {
             return Ok(Counts { ready: 0, consumers: 0 });
         }
         if let Some(Some(group)) = self.cluster().private_group(name)
@@ -155,10 +156,18 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Makes the queue exist. A new one is not waited for: what is published meanwhile waits for its first leader.
-    async fn ensure_queue(&mut self, name: &str, spec: QueueSpec) -> Result<Counts, AmqpError> {
+    async fn ensure_queue(&mut self, name: &FullName, spec: QueueSpec) -> Result<Counts, AmqpError> {
         loop {
             let Some(group) = self.find_equivalent(name, &spec).await? else {
-                if self.create_queue(name, &spec).await? {
+                let is_new = self.create_queue(name, &spec).await?;
+                if self.is_vhost_deleted() {
+                    // A queue that outlived its virtual host would pass for a legacy key of "/".
+                    if let Some(QueueRecord { group, .. }) = self.local_queue(name) {
+                        self.change_meta(MetaOperation::DeleteQueue { name: name.to_string(), group }).await?;
+                    }
+                    return Err(self.vhost_deleted());
+                }
+                if is_new {
                     return Ok(Counts { ready: 0, consumers: 0 });
                 }
                 continue;
@@ -179,7 +188,7 @@ impl<P: Platform> Channel<P> {
     ///
     /// # Errors
     /// 405 if it is another connection's, or exclusive and not asked to be; 406 if it is another one in other respects.
-    async fn find_equivalent(&mut self, name: &str, spec: &QueueSpec) -> Result<Option<GroupId>, AmqpError> {
+    async fn find_equivalent(&mut self, name: &FullName, spec: &QueueSpec) -> Result<Option<GroupId>, AmqpError> {
         let Some(queue) = self.local_queue(name) else { return Ok(None) };
         if self.compare(name, spec, &queue).is_err() {
             // It may have been deleted and declared anew elsewhere.
@@ -194,7 +203,7 @@ impl<P: Platform> Channel<P> {
 
     /// Has a queue that lives on another node forgotten if that node, or its end, says that it is gone. Whoever asks
     /// is most likely the client that had declared it there, and nobody else may know of that node's end yet.
-    async fn ask_its_node(&mut self, name: &str) -> Result<(), AmqpError> {
+    async fn ask_its_node(&mut self, name: &FullName) -> Result<(), AmqpError> {
         let this_node = self.cluster().session().node;
         match self.local_queue(name) {
             Some(QueueRecord { group, home: Home::Node { session, .. }, .. }) if session.node != this_node => {
@@ -207,7 +216,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    fn compare(&self, name: &str, spec: &QueueSpec, queue: &QueueRecord) -> Result<(), AmqpError> {
+    fn compare(&self, name: &FullName, spec: &QueueSpec, queue: &QueueRecord) -> Result<(), AmqpError> {
         self.check_access(name, queue)?;
         if spec.exclusive != queue.spec.exclusive {
             return Err(Refusal::locked(name).into());
@@ -216,7 +225,7 @@ impl<P: Platform> Channel<P> {
     }
 
     /// Whether the queue is new: somebody else may have been faster.
-    async fn create_queue(&mut self, name: &str, spec: &QueueSpec) -> Result<bool, AmqpError> {
+    async fn create_queue(&mut self, name: &FullName, spec: &QueueSpec) -> Result<bool, AmqpError> {
         let cluster = self.cluster().clone();
         if !spec.is_replicated() {
             let connection = spec.exclusive.then_some(self.parts.connection);
@@ -232,7 +241,7 @@ impl<P: Platform> Channel<P> {
             }
             _ => spec.clone(),
         };
-        let declare = MetaOperation::DeclareQueue { name: name.to_owned(), spec, placement };
+        let declare = MetaOperation::DeclareQueue { name: name.to_string(), spec, placement };
         match self.change_meta(declare).await? {
             MetaOutcome::Queue { created, .. } => Ok(created),
             other => Err(AmqpError::new(ReplyCode::InternalError, format!("queue.declare came to {other:?}"))),
@@ -265,7 +274,12 @@ impl<P: Platform> Channel<P> {
     /// Deletes the queue if the client's conditions allow it; yields how many messages went with it. The queue's own
     /// log decides: whatever was published before counts, and what comes later is refused. What it had given up
     /// before still goes where dead letters go.
-    async fn delete_group(&mut self, name: &str, group: GroupId, delete: &queue::Delete) -> Result<u64, AmqpError> {
+    async fn delete_group(
+        &mut self,
+        name: &FullName,
+        group: GroupId,
+        delete: &queue::Delete,
+    ) -> Result<u64, AmqpError> {
         let refused = |why: &str| {
             let text = format!("queue {} {why}", Named(name));
             Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
@@ -316,7 +330,7 @@ impl<P: Platform> Channel<P> {
 
     /// Takes a queue that has ended out of the metadata, once what it had given up has arrived elsewhere, or cannot in
     /// time. Whoever ended it may not have come to do so.
-    async fn forget_queue(&mut self, name: &str, group: GroupId) -> Result<(), AmqpError> {
+    async fn forget_queue(&mut self, name: &FullName, group: GroupId) -> Result<(), AmqpError> {
         let (cluster, patience) = (self.cluster().clone(), self.cluster().platform().sleep(DELETE_PATIENCE));
         let sent = async move {
             tokio::select! {
@@ -331,7 +345,7 @@ impl<P: Platform> Channel<P> {
         if self.cluster().meta().queue_of(group).is_none() && group.is_transient() {
             return Ok(());
         }
-        self.change_meta(MetaOperation::DeleteQueue { name: name.to_owned(), group }).await.map(drop)
+        self.change_meta(MetaOperation::DeleteQueue { name: name.to_string(), group }).await.map(drop)
     }
 
     async fn purge(&mut self, purge: &queue::Purge) -> Result<(), AmqpError> {

@@ -14,8 +14,8 @@ use super::{
 use crate::{
     platform::Platform,
     routing::{
-        ALTERNATE_EXCHANGE, Binding, Destination, ExchangeKind, ExchangeSpec, MetaOperation, Refusal, Right, Value,
-        split,
+        ALTERNATE_EXCHANGE, Binding, Destination, ExchangeKind, ExchangeSpec, FullName, MetaOperation, Refusal, Right,
+        Value, split,
     },
 };
 
@@ -27,7 +27,7 @@ impl<P: Platform> Channel<P> {
                 self.permit(Right::Configure, Kind::Exchange, delete.exchange.as_str()).await?;
                 let (name, if_unused) = (self.full_name(delete.exchange.as_str()), delete.if_unused);
                 self.let_letters_pass(&name).await;
-                self.change_meta(MetaOperation::DeleteExchange { name, if_unused }).await?;
+                self.change_meta(MetaOperation::DeleteExchange { name: name.into(), if_unused }).await?;
                 self.reply_unless(delete.nowait, ExchangeMethod::DeleteOk(exchange::DeleteOk {}));
                 Ok(())
             }
@@ -35,11 +35,11 @@ impl<P: Platform> Channel<P> {
                 self.permit_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
                 let (exchange, to) = (self.full_name(source.as_str()), self.full_name(destination.as_str()));
                 let binding = Binding {
-                    to: Destination::Exchange(to),
+                    to: Destination::Exchange(to.into()),
                     routing_key: routing_key.to_string(),
                     arguments: arguments(table),
                 };
-                self.change_meta(MetaOperation::Bind { exchange, binding }).await?;
+                self.change_meta(MetaOperation::Bind { exchange: exchange.into(), binding }).await?;
                 self.reply_unless(*nowait, ExchangeMethod::BindOk(exchange::BindOk {}));
                 Ok(())
             }
@@ -47,12 +47,12 @@ impl<P: Platform> Channel<P> {
                 self.permit_binding(source.as_str(), destination.as_str(), routing_key.as_str()).await?;
                 let (exchange, to) = (self.full_name(source.as_str()), self.full_name(destination.as_str()));
                 let binding = Binding {
-                    to: Destination::Exchange(to),
+                    to: Destination::Exchange(to.into()),
                     routing_key: routing_key.to_string(),
                     arguments: arguments(table),
                 };
                 self.let_letters_pass(&exchange).await;
-                self.change_meta(MetaOperation::Unbind { exchange, binding }).await?;
+                self.change_meta(MetaOperation::Unbind { exchange: exchange.into(), binding }).await?;
                 self.reply_unless(*nowait, ExchangeMethod::UnbindOk(exchange::UnbindOk {}));
                 Ok(())
             }
@@ -90,13 +90,18 @@ impl<P: Platform> Channel<P> {
                 let alternate = self.full_name(&alternate);
                 spec.arguments.insert(ALTERNATE_EXCHANGE.to_owned(), Value::text(&alternate));
             }
-            self.change_meta(MetaOperation::DeclareExchange { name: name.to_owned(), spec }).await?;
+            self.change_meta(MetaOperation::DeclareExchange { name: name.to_string(), spec }).await?;
+            if self.is_vhost_deleted() {
+                // An exchange that outlived its virtual host would pass for a legacy key of "/".
+                self.change_meta(MetaOperation::DeleteExchange { name: name.to_string(), if_unused: false }).await?;
+                return Err(self.vhost_deleted());
+            }
         }
         self.reply_unless(declare.nowait, ExchangeMethod::DeclareOk(exchange::DeclareOk {}));
         Ok(())
     }
 
-    fn has_exchange(&self, name: &str) -> bool {
+    fn has_exchange(&self, name: &FullName) -> bool {
         self.cluster().meta().exchange(name).is_some()
     }
 

@@ -5,10 +5,9 @@ use super::{
     error::{AmqpError, ReplyCode},
 };
 use crate::{
-    cluster::is_private,
     platform::{GroupId, Platform, Sabotage},
     queue::Operation,
-    routing::{MetaOperation, QueueRecord, Refusal, full_name},
+    routing::{FullName, MetaOperation, QueueRecord, Refusal},
 };
 
 impl<P: Platform> Channel<P> {
@@ -17,7 +16,7 @@ impl<P: Platform> Channel<P> {
     ///
     /// # Errors
     /// 405 if it is a private queue of another node's client.
-    pub(super) async fn find_queue(&mut self, name: &str) -> Result<Option<QueueRecord>, AmqpError> {
+    pub(super) async fn find_queue(&mut self, name: &FullName) -> Result<Option<QueueRecord>, AmqpError> {
         let found = self.local_queue(name);
         if found.as_ref().is_some_and(|queue| !self.cluster().is_foreign(queue.group)) {
             return Ok(found);
@@ -35,7 +34,7 @@ impl<P: Platform> Channel<P> {
 
     /// Whether `name` stands for another queue than the one that was found `gone`. This node may have been behind, and
     /// have asked a queue that was deleted and declared anew long ago.
-    pub(super) async fn has_successor(&mut self, name: &str, gone: GroupId) -> Result<bool, AmqpError> {
+    pub(super) async fn has_successor(&mut self, name: &FullName, gone: GroupId) -> Result<bool, AmqpError> {
         if gone.is_transient() {
             return Ok(false);
         }
@@ -43,19 +42,17 @@ impl<P: Platform> Channel<P> {
         Ok(self.local_queue(name).is_some_and(|queue| queue.group != gone))
     }
 
-    pub(super) fn local_queue(&self, name: &str) -> Option<QueueRecord> {
+    pub(super) fn local_queue(&self, name: &FullName) -> Option<QueueRecord> {
         let known = self.cluster().meta().queue(name).cloned();
         let found = known.or_else(|| self.cluster().private_queue(name));
-        found.filter(|queue| {
-            !self.deleted.contains(&queue.group) && !self.cluster().is_outside(queue.group, &self.parts.vhost)
-        })
+        found.filter(|queue| !self.deleted.contains(&queue.group))
     }
 
     /// The queue called `name`, where an empty name means the one declared last on this channel.
     ///
     /// # Errors
     /// 404 if there is none; 405 if it is exclusive to another connection.
-    pub(super) async fn existing_queue(&mut self, name: &str) -> Result<(String, QueueRecord), AmqpError> {
+    pub(super) async fn existing_queue(&mut self, name: &str) -> Result<(FullName, QueueRecord), AmqpError> {
         let name = self.queue_name(name)?;
         match self.find_queue(&name).await? {
             Some(queue) => {
@@ -68,21 +65,31 @@ impl<P: Platform> Channel<P> {
 
     /// # Errors
     /// 405 if the queue is exclusive to another connection.
-    pub(super) fn check_access(&self, name: &str, queue: &QueueRecord) -> Result<(), AmqpError> {
+    pub(super) fn check_access(&self, name: &FullName, queue: &QueueRecord) -> Result<(), AmqpError> {
         if self.cluster().platform().sabotaged(Sabotage::ExclusiveShared) {
             return Ok(());
         }
         Ok(queue.check_access(name, self.cluster().session(), self.parts.connection)?)
     }
 
-    /// What the metadata calls something of the client's virtual host.
-    pub(super) fn full_name(&self, name: &str) -> String {
-        if is_private(name) { name.to_owned() } else { full_name(&self.parts.vhost, name) }
+    /// Resolves a name in the client's virtual host.
+    pub(super) fn full_name(&self, name: &str) -> FullName {
+        self.cluster().meta().resolve(&self.parts.vhost, name)
+    }
+
+    /// Whether the client's virtual host was deleted. Its connection is about to be closed then.
+    pub(super) fn is_vhost_deleted(&self) -> bool {
+        !self.cluster().meta().has_vhost(&self.parts.vhost)
+    }
+
+    /// The error for a declaration in a deleted virtual host.
+    pub(super) fn vhost_deleted(&self) -> AmqpError {
+        AmqpError::new(ReplyCode::NotFound, format!("vhost '{}' is deleted", self.parts.vhost))
     }
 
     /// # Errors
     /// 404 for an empty name on a channel that has declared no queue.
-    pub(super) fn queue_name(&self, name: &str) -> Result<String, AmqpError> {
+    pub(super) fn queue_name(&self, name: &str) -> Result<FullName, AmqpError> {
         if !name.is_empty() {
             return Ok(self.full_name(name));
         }

@@ -128,7 +128,13 @@ impl<P: Platform> Server<P> {
     /// Sees to it that the cluster has the virtual hosts of this node's settings.
     pub(crate) async fn add_vhosts(&self) {
         for name in self.config.vhosts.iter().cloned() {
-            self.cluster.change_meta(MetaOperation::AddVhost { name }).await;
+            if !self.cluster.meta().has_vhost(&name) {
+                // The name is checked against this node's replica of the metadata.
+                self.cluster.catch_up().await;
+            }
+            if let Err(refusal) = self.cluster.change(MetaOperation::AddVhost { name }).await {
+                tracing::error!("--vhost: {}", refusal.text);
+            }
         }
     }
 

@@ -13,13 +13,13 @@ use super::{
 use crate::{
     cluster::Cluster,
     platform::{GroupId, Platform, Sabotage},
-    routing::{Binding, Destination, ExchangeKind},
+    routing::{Binding, Destination, ExchangeKind, FullName},
 };
 
 /// Spoils where an exchange sends a message. `exchange` tells its full name.
 pub(super) fn routed<P: Platform>(
     cluster: &Cluster<P>,
-    exchange: impl Fn() -> String,
+    exchange: impl Fn() -> FullName,
     key: &str,
     addressing: &Addressing,
     groups: &mut Vec<GroupId>,

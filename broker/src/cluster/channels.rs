@@ -17,6 +17,8 @@ struct Channel {
     events: mpsc::UnboundedSender<ChannelEvent>,
     /// The groups that the channel has used, which may hold something for it.
     groups: BTreeSet<GroupId>,
+    /// The virtual host that the channel is confined to, if any.
+    vhost: Option<String>,
 }
 
 impl Channels {
@@ -24,13 +26,23 @@ impl Channels {
     pub(super) fn open(&mut self) -> (u64, mpsc::UnboundedReceiver<ChannelEvent>) {
         let (events, receiver) = mpsc::unbounded_channel();
         self.last += 1;
-        self.open.insert(self.last, Channel { events, groups: BTreeSet::new() });
+        self.open.insert(self.last, Channel { events, groups: BTreeSet::new(), vhost: None });
         (self.last, receiver)
     }
 
     /// Closes a channel; returns the groups that it used.
     pub(super) fn close(&mut self, channel: u64) -> BTreeSet<GroupId> {
         self.open.remove(&channel).map(|channel| channel.groups).unwrap_or_default()
+    }
+
+    pub(super) fn confine(&mut self, channel: u64, vhost: &str) {
+        if let Some(channel) = self.open.get_mut(&channel) {
+            channel.vhost = Some(vhost.to_owned());
+        }
+    }
+
+    pub(super) fn vhost(&self, channel: u64) -> Option<&str> {
+        self.open.get(&channel)?.vhost.as_deref()
     }
 
     pub(super) fn uses(&mut self, channel: u64, group: GroupId) {

@@ -14,6 +14,7 @@ use super::{
     pending::{Gathered, Pending},
 };
 use crate::{
+    level,
     platform::{GroupId, NodeId, Platform, Sabotage},
     queue::Operation,
     replication::Frame,
@@ -29,6 +30,8 @@ pub(super) enum Letter {
     Tell { channel: u64, event: ChannelEvent },
     /// The queue does not live with the sender (any more).
     Gone { group: GroupId },
+    /// An operation that the receiver applies only if the queue belongs to `vhost`. Needs [`level::VHOST_IN_MAIL`].
+    AskInVhost { group: GroupId, operation: Operation, vhost: String },
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -55,9 +58,19 @@ impl Mail {
 }
 
 impl Letter {
+    /// The letter in the form that a node of `peer_level` decodes. `None` if that depends on a level that is unknown.
+    fn for_level(&self, peer_level: Option<u32>) -> Option<Self> {
+        match self {
+            Self::AskInVhost { group, operation, .. } if peer_level? < level::VHOST_IN_MAIL => {
+                Some(Self::Ask { group: *group, operation: operation.clone() })
+            }
+            letter => Some(letter.clone()),
+        }
+    }
+
     fn bytes(&self) -> usize {
         match self {
-            Self::Ask { operation, .. } => bytes_of(operation),
+            Self::Ask { operation, .. } | Self::AskInVhost { operation, .. } => bytes_of(operation),
             Self::Tell { event: ChannelEvent::Deliver { delivery, .. }, .. } => {
                 OPERATION_BYTES + delivery.message.body.len() + delivery.message.properties.len()
             }
@@ -82,7 +95,9 @@ impl<P: Platform> Inner<P> {
         let mut mail = self.mail.borrow_mut();
         for (&to, outgoing) in &mut mail.outgoing {
             for Gathered { first, operations, .. } in outgoing.gather(now) {
-                let letters = operations.into_iter().cloned().collect();
+                // Before the first handshake with the node, the parcel counts as lost and is sent again later.
+                let peer_level = self.links.level(to.node);
+                let Some(letters) = operations.into_iter().map(|it| it.for_level(peer_level)).collect() else { break };
                 self.post(to.node, &Parcel::Letters { from: self.session, to, first, letters });
             }
         }
@@ -146,7 +161,10 @@ impl<P: Platform> Inner<P> {
 
     fn read_letter(&self, from: Session, letter: Letter) {
         match letter {
-            Letter::Ask { group, operation } => {
+            Letter::AskInVhost { group, operation, vhost } if self.is_outside(group, &vhost) => {
+                self.refuse_outsider(group, from, &operation);
+            }
+            Letter::Ask { group, operation } | Letter::AskInVhost { group, operation, .. } => {
                 if self.apply_here(group, from, operation).is_none() {
                     self.write_letter(from, Letter::Gone { group });
                 }
@@ -160,5 +178,20 @@ impl<P: Platform> Inner<P> {
         let payload = postcard::to_stdvec(parcel).expect("plain structs in memory always encode").into();
         // What is dropped here is sent again.
         self.links.send(to, &Frame::Mail { payload });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_virtual_host_is_omitted_only_for_a_node_that_is_known_to_be_older() {
+        let (group, operation) = (GroupId(7), Operation::Count { channel: 1 });
+        let plain = Letter::Ask { group, operation: operation.clone() };
+        let confined = Letter::AskInVhost { group, operation, vhost: "bank".to_owned() };
+        assert_eq!(confined.for_level(Some(level::VHOST_IN_MAIL)), Some(confined.clone()));
+        assert_eq!(confined.for_level(Some(level::VHOST_IN_MAIL - 1)), Some(plain.clone()));
+        assert_eq!((confined.for_level(None), plain.for_level(None)), (None, Some(plain)));
     }
 }

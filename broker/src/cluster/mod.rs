@@ -61,7 +61,7 @@ use crate::{
     platform::{GroupId, NodeId, Platform, Sabotage},
     queue::{Delivery, Operation, Outcome, QueueState},
     replication::{DriverHandle, Links},
-    routing::{MetaOperation, MetaOutcome, MetaState, QueueSpec, split},
+    routing::{MetaOperation, MetaOutcome, MetaState, QueueSpec},
     session::Session,
     storage::Pages,
 };
@@ -240,6 +240,11 @@ impl<P: Platform> Cluster<P> {
     /// Changes the metadata and waits until the change is applied here. Cancel-safe: the change goes on without its
     /// asker. It pends as long as the metadata has no leader within reach.
     pub async fn change_meta(&self, operation: MetaOperation) -> MetaOutcome {
+        if let MetaOperation::AddVhost { name } = &operation
+            && let Err(refusal) = self.meta().check_new_vhost(name)
+        {
+            return MetaOutcome::Refused(refusal);
+        }
         let outcome = {
             let mut meta = self.inner.meta.borrow_mut();
             let sequence = meta.pending.push(operation, OPERATION_BYTES);
@@ -310,7 +315,7 @@ impl<P: Platform> Cluster<P> {
         connection: Option<u64>,
     ) -> (GroupId, bool) {
         let group = GroupId::transient(self.session(), self.next_number());
-        self.inner.make_here(group, name, spec, split(name).0, connection);
+        self.inner.make_here(group, name, spec, connection);
         self.inner.transient.borrow_mut().register(group);
         loop {
             let (name, spec) = (name.to_owned(), spec.clone());

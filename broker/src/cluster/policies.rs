@@ -6,14 +6,15 @@ use super::{Inner, OPERATION_BYTES};
 use crate::{
     platform::{GroupId, Platform, Sabotage},
     queue::{Operation, QueueState},
-    routing::{Arguments, split},
+    routing::{Arguments, MatchBudget, split},
 };
 
 impl<P: Platform> Inner<P> {
     /// Sees to the queues that this node is responsible for. To be called when policies change, and at each tick: by
-    /// then it may lead others.
+    /// then it may lead others. If the patterns are costly, the remaining queues wait for the next call.
     pub(super) fn apply_policies(&self) {
         let mut found = false;
+        let budget = MatchBudget::for_one_tick();
         {
             let meta = &self.meta.borrow().state;
             let policies = meta.policies();
@@ -22,6 +23,9 @@ impl<P: Platform> Inner<P> {
             for (&group, queue) in self.queues.borrow_mut().active_mut() {
                 if queue.ruled_by == Some(all) || !self.leads(group) {
                     continue;
+                }
+                if budget.is_spent() {
+                    break;
                 }
                 let Some((name, record)) = meta.queue_of(group) else { continue };
                 let (vhost, name) = split(name);
@@ -43,7 +47,7 @@ impl<P: Platform> Inner<P> {
         }
         let changed: Vec<(GroupId, Arguments)> = {
             let meta = &self.meta.borrow().state;
-            self.transient.borrow_mut().ruled_otherwise(meta.policies())
+            self.transient.borrow_mut().ruled_otherwise(meta.policies(), &MatchBudget::for_one_tick())
         };
         for (group, arguments) in changed {
             self.apply_here(group, self.session, Operation::Rule { arguments });

@@ -3,12 +3,16 @@
 //! Their names say where they live, so every node can publish to them, and nobody but their connection may do anything
 //! else with them. So they are declared and gone without a word to other nodes, which is what reply queues need. One
 //! that is to be bound to an exchange is registered first.
+//!
+//! Only the home node knows the virtual host of such a queue. Other nodes send the client's virtual host with each
+//! operation, and the home node compares the two.
 
-use super::{ChannelEvent, Cluster, Inner, OPERATION_BYTES};
+use super::{ChannelEvent, Cluster, Inner, OPERATION_BYTES, channel_of, mail::Letter};
 use crate::{
     level,
     platform::{GroupId, NodeId, Platform},
-    routing::{Home, MetaOperation, QueueRecord, QueueSpec},
+    queue::{Operation, Settle},
+    routing::{FullName, Home, MetaOperation, QueueRecord, QueueSpec, split},
     session::Session,
 };
 
@@ -35,7 +39,7 @@ fn parse(name: &str) -> Option<(Session, GroupId)> {
     Some((session, GroupId::transient(session, u32::try_from(number).ok()?)))
 }
 
-/// Whether the name says where its queue lives. Such names are no virtual host's.
+/// Whether the name says where its queue lives.
 pub(crate) fn is_private(name: &str) -> bool {
     parse(name).is_some()
 }
@@ -55,43 +59,51 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Makes an exclusive queue with a name from [`Self::private_name`].
-    /// `vhost` is that of the client.
-    pub(crate) fn declare_private(&self, name: &str, spec: &QueueSpec, vhost: &str, connection: u64) -> GroupId {
-        let (_, group) = parse(name).expect("it was generated");
-        self.inner.make_here(group, name, spec, vhost, Some(connection));
+    pub(crate) fn declare_private(&self, name: &FullName, spec: &QueueSpec, connection: u64) -> GroupId {
+        let (_, group) = parse(name.name()).expect("it was generated");
+        self.inner.make_here(group, name, spec, Some(connection));
         group
     }
 
     /// A private queue of this session.
-    pub(crate) fn private_queue(&self, name: &str) -> Option<QueueRecord> {
-        let (session, group) = parse(name)?;
-        if session != self.session() {
-            return None;
-        }
+    pub(crate) fn private_queue(&self, name: &FullName) -> Option<QueueRecord> {
+        let (session, group) = parse(name.name())?;
         let transient = self.inner.transient.borrow();
-        let (spec, connection) = transient.made_here(group, name)?;
+        let (_, spec, connection) = transient.made_here(group).filter(|(key, ..)| *key == name.as_str())?;
         Some(QueueRecord { group, spec: spec.clone(), home: Home::Node { session, connection } })
     }
 
     /// What a private queue's name leads to, to be used with [`Cluster::submit`]. Whether one of another session is
     /// still there, only that session knows; that one of this session is gone, this node does. `None`: the name is no
     /// private queue's.
-    pub(crate) fn private_group(&self, name: &str) -> Option<Option<GroupId>> {
+    ///
+    /// The virtual host in `key` is ignored. The caller checks [`Self::is_outside`], and uses a channel that is
+    /// confined with [`Self::confine_channel`].
+    pub(crate) fn private_group(&self, key: &str) -> Option<Option<GroupId>> {
+        let name = split(key).1;
         let (session, group) = parse(name)?;
         if session == self.session() {
-            return Some(self.private_queue(name).map(|queue| queue.group));
+            let transient = self.inner.transient.borrow();
+            return Some(transient.made_here(group).filter(|(key, ..)| split(key).1 == name).map(|_| group));
         }
-        if self.meta().is_over(session) {
+        // A group id holds only the low bits of a session. A made-up name must not redirect the id of a real queue.
+        let collides = |real: Session| real != session && GroupId::transient(real, 0) == GroupId::transient(session, 0);
+        if self.meta().is_over(session) || self.meta().session_of(session.node).is_some_and(collides) {
             return Some(None);
         }
         self.inner.transient.borrow_mut().introduce(group, session);
         Some(Some(group))
     }
 
-    /// Whether the queue lives on this node and belongs to another virtual host than `vhost`. The name of a private
-    /// queue does not include its virtual host, so each lookup by such a name needs this check.
+    /// Whether the queue lives on this node and belongs to another virtual host than `vhost`.
     pub(crate) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
-        group.is_transient() && self.inner.transient.borrow().is_outside(group, vhost)
+        group.is_transient() && self.inner.is_outside(group, vhost)
+    }
+
+    /// Sends `vhost` with the channel's operations on transient queues of other nodes. The home node treats a queue of
+    /// another virtual host as deleted.
+    pub(crate) fn confine_channel(&self, channel: u64, vhost: &str) {
+        self.inner.channels.borrow_mut().confine(channel, vhost);
     }
 
     /// Whether the queue lives on another node alone, which knows best if it is there still.
@@ -107,11 +119,11 @@ impl<P: Platform> Cluster<P> {
 
     /// Has the metadata know a private queue of this session, before anything that is asked of the metadata from now
     /// on.
-    pub(crate) fn register(&self, name: &str, QueueRecord { group, spec, home }: QueueRecord) {
+    pub(crate) fn register(&self, name: &FullName, QueueRecord { group, spec, home }: QueueRecord) {
         if let Home::Node { connection, .. } = home
             && self.inner.transient.borrow_mut().register(group)
         {
-            let declare = MetaOperation::DeclareTransient { name: name.to_owned(), spec, group, connection };
+            let declare = MetaOperation::DeclareTransient { name: name.to_string(), spec, group, connection };
             self.inner.meta.borrow_mut().pending.push(declare, OPERATION_BYTES);
             self.inner.flush();
         }
@@ -119,6 +131,22 @@ impl<P: Platform> Cluster<P> {
 }
 
 impl<P: Platform> Inner<P> {
+    /// See [`Cluster::is_outside`].
+    pub(super) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
+        let transient = self.transient.borrow();
+        transient.made_here(group).is_some_and(|(key, ..)| !self.meta.borrow().state.belongs_to(key, vhost))
+    }
+
+    /// Answers an operation from another virtual host as if the queue were deleted. Only the operation's channel gets
+    /// that answer, because other channels of the same session may be using the queue.
+    pub(super) fn refuse_outsider(&self, group: GroupId, from: Session, operation: &Operation) {
+        // Both nodes count the session's operations on the queue, so an operation without effect takes this number.
+        self.apply_here(group, from, Operation::Settle { channel: 0, messages: Vec::new(), settle: Settle::Ack });
+        if let Some(channel) = channel_of(operation) {
+            self.write_letter(from, Letter::Tell { channel, event: ChannelEvent::QueueDeleted { group } });
+        }
+    }
+
     /// Nobody waits any longer for private queues of sessions that have fallen silent. They are not gone by that: their
     /// owners go on using them if the node comes back.
     pub(super) fn give_up_foreign(&self, silent: impl Fn(Session) -> bool) {

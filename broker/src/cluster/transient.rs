@@ -14,7 +14,7 @@ use super::{
 use crate::{
     platform::{GroupId, Platform, Sabotage},
     queue::{Command, Effect, Operation, QueueState, Rules},
-    routing::{Arguments, MetaOperation, Policies, QueueSpec, full_name, split},
+    routing::{Arguments, MatchBudget, MetaOperation, Policies, QueueSpec, split},
     session::Session,
 };
 
@@ -29,16 +29,13 @@ pub(super) struct Transient {
 }
 
 struct Here {
+    /// Its key, which includes its virtual host.
     name: String,
     spec: QueueSpec,
-    /// Whose policies count.
-    vhost: String,
     state: QueueState,
     traffic: Traffic,
     /// The connection that it is exclusive to.
     connection: Option<u64>,
-    /// The virtual host of the client that made it. Unlike `vhost`, it is also set for a direct reply-to queue.
-    owner_vhost: String,
     /// The metadata knows it, or is about to.
     registered: bool,
     /// The hash of the policies that it goes by.
@@ -52,13 +49,11 @@ pub(super) struct Elsewhere {
     answered: u64,
 }
 
-impl Here {
-    /// Its name in its client's virtual host. Names that the broker makes up are no host's by themselves.
-    fn full_name(&self) -> String {
-        match self.vhost.as_str() {
-            "" => self.name.clone(),
-            vhost => full_name(vhost, split(&self.name).1),
-        }
+/// The arguments of the queue with the key `name` under `policies`. No policy applies to a direct reply-to queue.
+fn arguments_in_force(policies: &Policies, name: &str, spec: &QueueSpec) -> Arguments {
+    match split(name) {
+        (_, name) if name.starts_with(super::REPLIES) => spec.arguments.clone(),
+        (vhost, name) => policies.in_force(vhost, name, &spec.arguments),
     }
 }
 
@@ -68,12 +63,15 @@ impl Transient {
         self.here.iter().filter(|(_, queue)| wanted(&queue.state)).map(|(group, _)| *group).collect()
     }
 
-    /// The queues of this node about which policies now say something else, and what.
-    pub(super) fn ruled_otherwise(&mut self, policies: &Policies) -> Vec<(GroupId, Arguments)> {
+    /// The queues of this node about which policies now say something else, and what. Stops when `budget` is spent.
+    pub(super) fn ruled_otherwise(&mut self, policies: &Policies, budget: &MatchBudget) -> Vec<(GroupId, Arguments)> {
         let mut changed = Vec::new();
         for (&group, queue) in self.here.iter_mut().filter(|(_, queue)| queue.ruled_by != policies.hash()) {
+            if budget.is_spent() {
+                break;
+            }
             queue.ruled_by = policies.hash();
-            let arguments = policies.in_force(&queue.vhost, split(&queue.name).1, &queue.spec.arguments);
+            let arguments = arguments_in_force(policies, &queue.name, &queue.spec);
             if !goes_by(&queue.state, &arguments) {
                 changed.push((group, arguments));
             }
@@ -84,7 +82,7 @@ impl Transient {
     /// All queues of this node.
     pub(super) fn all_here(&self) -> Vec<LocalQueue> {
         let local = |queue: &Here| LocalQueue {
-            name: queue.full_name(),
+            name: queue.name.clone(),
             spec: queue.spec.clone(),
             status: QueueStatus::of(&queue.state, queue.traffic),
         };
@@ -93,18 +91,18 @@ impl Transient {
 
     /// A queue of this node, with its name.
     pub(super) fn state_here(&self, group: GroupId) -> Option<(String, &QueueState)> {
-        self.here.get(&group).map(|queue| (queue.full_name(), &queue.state))
+        self.here.get(&group).map(|queue| (queue.name.clone(), &queue.state))
     }
 
     /// The queues of this node that have dead letters, with their names; those that are gone too.
     pub(super) fn with_letters(&self) -> impl Iterator<Item = (GroupId, String, &QueueState)> {
         let all = self.here.iter().chain(&self.departed).filter(|(_, queue)| queue.state.has_dead_letters());
-        all.map(|(group, queue)| (*group, queue.full_name(), &queue.state))
+        all.map(|(group, queue)| (*group, queue.name.clone(), &queue.state))
     }
 
     /// As [`Self::state_here`], also of a queue that is gone but for its dead letters.
     pub(super) fn state_or_remains(&self, group: GroupId) -> Option<(String, &QueueState)> {
-        self.state_here(group).or_else(|| self.departed.get(&group).map(|queue| (queue.full_name(), &queue.state)))
+        self.state_here(group).or_else(|| self.departed.get(&group).map(|queue| (queue.name.clone(), &queue.state)))
     }
 
     /// The number of the next queue; `draw` gives a number that nobody can guess.
@@ -112,14 +110,9 @@ impl Transient {
         self.numbers.next(draw)
     }
 
-    /// What a queue of this node was declared as, and the connection that it is exclusive to.
-    pub(super) fn made_here(&self, group: GroupId, name: &str) -> Option<(&QueueSpec, Option<u64>)> {
-        self.here.get(&group).filter(|queue| queue.name == name).map(|queue| (&queue.spec, queue.connection))
-    }
-
-    /// Whether the queue lives on this node and belongs to another virtual host than `vhost`.
-    pub(super) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
-        self.here.get(&group).is_some_and(|queue| queue.owner_vhost != vhost)
+    /// The key and the declaration of a queue of this node, and the connection that it is exclusive to.
+    pub(super) fn made_here(&self, group: GroupId) -> Option<(&str, &QueueSpec, Option<u64>)> {
+        self.here.get(&group).map(|queue| (queue.name.as_str(), &queue.spec, queue.connection))
     }
 
     /// Whether the metadata is yet to learn of the queue: from now on it counts as known.
@@ -160,20 +153,15 @@ const OUT_OF_TOUCH: &str = "this node was out of touch with its cluster, which h
 
 impl<P: Platform> Inner<P> {
     /// Makes a queue on this node, which nobody knows yet.
-    pub(super) fn make_here(&self, group: GroupId, name: &str, spec: &QueueSpec, vhost: &str, connection: Option<u64>) {
-        let owner_vhost = vhost.to_owned();
-        // A direct reply-to queue is not listed in any virtual host, and no policy applies to it.
-        let vhost = if name.starts_with(super::REPLIES) { "" } else { vhost };
+    pub(super) fn make_here(&self, group: GroupId, name: &str, spec: &QueueSpec, connection: Option<u64>) {
         let (rules, ruled_by) = {
             let meta = &self.meta.borrow().state;
-            let arguments = meta.policies().in_force(vhost, split(name).1, &spec.arguments);
+            let arguments = arguments_in_force(meta.policies(), name, spec);
             (Rules::from(spec).with(&arguments), meta.policies().hash())
         };
         let queue = Here {
             name: name.to_owned(),
             spec: spec.clone(),
-            vhost: vhost.to_owned(),
-            owner_vhost,
             state: QueueState::following(rules),
             traffic: Traffic::default(),
             connection,
@@ -199,7 +187,12 @@ impl<P: Platform> Inner<P> {
         queue.submitted += 1;
         let sequence = queue.submitted;
         drop(transient);
-        self.write_letter(session, Letter::Ask { group, operation });
+        let vhost = channel_of(&operation).and_then(|channel| self.channels.borrow().vhost(channel).map(str::to_owned));
+        let letter = match vhost {
+            Some(vhost) => Letter::AskInVhost { group, operation, vhost },
+            None => Letter::Ask { group, operation },
+        };
+        self.write_letter(session, letter);
         Some(sequence)
     }
 

@@ -74,6 +74,8 @@ impl<P: Platform> Management<P> {
                 let seen = self.queue(&queue.name, &queue.spec, queue.status, &place);
                 // Only that node knows how fast things go there.
                 queues.push(values::extended(seen, &view.facts(*node)["queues"][&queue.name]));
+                // Matching a queue against the policies can be costly.
+                tokio::task::yield_now().await;
             }
         }
         by_name(queues)
@@ -153,8 +155,8 @@ impl<P: Platform> Management<P> {
     }
 
     pub(super) fn has_queue(&self, vhost: &str, name: &str) -> bool {
-        let full_name = full_name(vhost, name);
-        self.cluster.meta().queue(&full_name).is_some() || self.cluster.private_queue(name).is_some()
+        let name = self.cluster.meta().resolve(vhost, name);
+        self.cluster.meta().queue(&name).is_some() || self.cluster.private_queue(&name).is_some()
     }
 }
 

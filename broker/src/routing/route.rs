@@ -8,7 +8,7 @@ use std::{
 use super::{
     Arguments, Destination, ExchangeKind, MetaState, QueueRecord,
     delay::{delay, waiting_queue},
-    full_name, split,
+    split,
 };
 
 impl MetaState {
@@ -38,7 +38,7 @@ impl MetaState {
             queues.extend(routing_keys.iter().filter_map(|key| self.named_queue(key)));
             return Some(queues);
         }
-        let (first, _) = self.exchanges_by_name().get_key_value(exchange)?;
+        let (first, _) = self.exchanges_by_name().get_key_value(self.stored_key(exchange))?;
         let headers_once = OnceCell::new();
         let none = Arguments::new();
         let mut seen = BTreeSet::from([first.as_str()]);
@@ -59,9 +59,9 @@ impl MetaState {
             };
             let matching = exchange.matching(routing_keys, headers);
             if matching.is_empty() {
-                match exchange.alternate() {
+                match exchange.alternate().map(|other| self.stored_key(other)) {
                     Some("") => {
-                        let names = routing_keys.iter().map(|key| full_name(split(name).0, key));
+                        let names = routing_keys.iter().map(|key| self.resolve(split(name).0, key));
                         queues.extend(names.filter_map(|name| self.named_queue(&name)));
                     }
                     Some(other) if seen.insert(other) => left.push(other),
@@ -86,7 +86,7 @@ impl MetaState {
     pub(crate) fn leads_to(&self, first: &str, exchange: &str) -> bool {
         let (mut seen, mut left) = (BTreeSet::from([first]), vec![first]);
         while let Some(name) = left.pop() {
-            if name == exchange {
+            if self.stored_key(name) == exchange {
                 return true;
             }
             let Some(found) = self.exchange(name) else { continue };
@@ -100,6 +100,6 @@ impl MetaState {
     }
 
     fn named_queue(&self, name: &str) -> Option<(&str, &QueueRecord)> {
-        self.queues_by_name().get_key_value(name).map(|(name, queue)| (name.as_str(), queue))
+        self.queues_by_name().get_key_value(self.stored_key(name)).map(|(name, queue)| (name.as_str(), queue))
     }
 }

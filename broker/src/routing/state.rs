@@ -1,6 +1,7 @@
 //! The metadata itself, and how commands change it.
 
 mod bindings;
+mod names;
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
@@ -8,8 +9,8 @@ use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    Access, Arguments, Binding, Destination, Exchange, ExchangeSpec, Home, MetaCommand, MetaEffect, MetaOperation,
-    MetaOutcome, Named, Placement, Policies, QueueRecord, QueueSpec, ROOT, Refusal,
+    ALTERNATE_EXCHANGE, Access, Arguments, Binding, Destination, Exchange, ExchangeSpec, Home, MetaCommand, MetaEffect,
+    MetaOperation, MetaOutcome, Named, Placement, Policies, QueueRecord, QueueSpec, ROOT, Refusal,
     delay::waiting_queue,
     full_name,
     snapshot::{Ruled, Saved},
@@ -196,7 +197,7 @@ impl MetaState {
     }
 
     pub fn queue(&self, name: &str) -> Option<&QueueRecord> {
-        self.queues.get(name)
+        self.queues.get(self.stored_key(name))
     }
 
     /// The queue of a group, with its name.
@@ -235,13 +236,18 @@ impl MetaState {
 
     /// A declared exchange; the default one is not among them.
     pub fn exchange(&self, name: &str) -> Option<&Exchange> {
-        self.exchanges.get(name)
+        self.exchanges.get(self.stored_key(name))
     }
 
     /// Whether the session cannot come back: a later one of its node has begun, or its node is no member.
     pub fn is_over(&self, session: Session) -> bool {
         let later = self.sessions.current(session.node).is_some_and(|it| it.incarnation > session.incarnation);
         later || !self.members.contains_key(&session.node)
+    }
+
+    /// The latest session of `node` that this replica knows.
+    pub(crate) fn session_of(&self, node: NodeId) -> Option<Session> {
+        self.sessions.current(node)
     }
 
     /// The sessions that queues live and go with.
@@ -487,8 +493,11 @@ impl MetaState {
 
     /// Policies have changed.
     fn apply_to_exchanges(&mut self) {
+        // All exchanges are matched in one step, so skip the virtual hosts where no policy can set an alternate.
+        let with_alternate = self.policies.iter().filter(|(_, it)| it.definition.contains_key(ALTERNATE_EXCHANGE));
+        let vhosts: BTreeSet<&str> = with_alternate.map(|(key, _)| key.vhost.as_str()).collect();
         for (name, exchange) in &mut self.exchanges {
-            exchange.ruled_alternate = self.policies.alternate(name);
+            exchange.ruled_alternate = vhosts.contains(split(name).0).then(|| self.policies.alternate(name)).flatten();
         }
     }
 

@@ -5,6 +5,7 @@ mod cluster;
 mod damaged_folder;
 mod formats;
 mod hibernation;
+mod legacy_names;
 mod management;
 mod many_queues;
 mod memory;

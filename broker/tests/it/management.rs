@@ -2,7 +2,9 @@
 
 mod import;
 mod limits;
+mod patterns;
 mod rights;
+mod tenants;
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
