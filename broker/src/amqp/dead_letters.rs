@@ -131,6 +131,7 @@ impl<P: Platform> Forwarder<'_, P> {
         }
         let seconds = cluster.platform().wall().as_secs();
         let (vhost, queue) = split(&name);
+        cluster.confine_channel(channel, vhost);
         let mut written = 0;
         for letter in &letters {
             let forwarded = if to.waited { due(letter, &to) } else { forward(letter, queue, &to, seconds) };
@@ -227,8 +228,8 @@ async fn targets<P: Platform>(
             if lacking.is_empty() {
                 let found = queues.into_iter().flatten().map(|(name, queue)| (name, queue.group));
                 // Queues that the broker named for one client are in no metadata until they are bound.
-                let private = forwarded.routing_keys.iter().filter(|_| exchange.is_empty());
-                let private = private.filter_map(|key| Some((key.as_str(), cluster.private_group(key).flatten()?)));
+                let private = keys.iter().filter(|_| exchange.is_empty());
+                let private = private.filter_map(|key| Some((*key, cluster.private_group(key).flatten()?)));
                 let groups: BTreeMap<&str, GroupId> =
                     found.chain(private).filter(|(_, group)| !cluster.is_outside(*group, vhost)).collect();
                 let wanted = groups.iter().filter(|(name, _)| !forwarded.is_in_circles(split(name).1));

@@ -185,7 +185,8 @@ impl<P: Platform> Management<P> {
         }
         let known = self.cluster.meta().has_vhost(name);
         if !known {
-            self.cluster.change_meta(MetaOperation::AddVhost { name: name.to_owned() }).await;
+            let added = self.cluster.change(MetaOperation::AddVhost { name: name.to_owned() }).await;
+            added.map_err(|refusal| Answer::bad_request(refusal.text))?;
             if self.cluster.meta().access().user(by).is_some() {
                 let (user, vhost) = (by.to_owned(), name.to_owned());
                 self.change_access(AccessChange::Permission { user, vhost, permission: Some(everything()) }).await?;
