@@ -5,6 +5,7 @@
 //! simulation.
 
 pub mod amqp;
+mod budget;
 pub mod cluster;
 mod format;
 mod level;

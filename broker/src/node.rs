@@ -339,7 +339,7 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     };
     let cluster = Cluster::new(platform.clone(), cluster_config, session, &founders, handle.clone(), links.clone());
     cluster.page_to(pages.clone());
-    cluster.keep_room(config.clients.contents_max / 2, config.disk_min);
+    cluster.keep_room(config.clients.contents_max, config.disk_min);
     let driver = Driver::new(
         platform.clone(),
         config.replication(start.disk),

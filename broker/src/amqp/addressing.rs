@@ -30,7 +30,10 @@ const COPIES: [&str; 2] = ["CC", BLIND_COPIES];
 
 #[derive(Debug, Default)]
 pub(super) struct Addressing {
-    properties: Option<BasicProperties>,
+    /// The properties as published, if they have headers. Parsed, they could take a hundred times as much memory.
+    with_headers: Option<Bytes>,
+    /// The reply address is `amq.rabbitmq.reply-to`.
+    wants_direct_reply: bool,
     /// Routing keys beside the message's own.
     pub(super) copies: Vec<String>,
     /// In milliseconds.
@@ -53,24 +56,31 @@ impl Addressing {
         let properties = codec::decode_properties(&content.properties)?;
         let ttl = properties.expiration().as_ref().map(|text| milliseconds(text.as_str())).transpose()?;
         let priority = properties.priority().unwrap_or(0);
+        let wants_direct_reply = properties.reply_to().as_ref().is_some_and(|name| name.as_str() == REPLY_TO);
         let Some(headers) = properties.headers() else {
-            return Ok(Self { properties: Some(properties), ttl, priority, ..Self::default() });
+            return Ok(Self { wants_direct_reply, ttl, priority, ..Self::default() });
         };
         let (copies, delay) = (copies(headers)?, delay::asked(&properties));
+        let with_headers = Some(content.properties.clone());
         if headers.contains_key(BLIND_COPIES) {
             let open = without(headers, BLIND_COPIES);
             content.properties = codec::encode_properties(&properties.clone().with_headers(open));
         }
-        Ok(Self { properties: Some(properties), copies, ttl, priority, delay })
+        Ok(Self { with_headers, wants_direct_reply, copies, ttl, priority, delay })
+    }
+
+    fn parsed(&self) -> Option<BasicProperties> {
+        codec::decode_properties(self.with_headers.as_ref()?).ok()
     }
 
     pub(super) fn headers(&self) -> Arguments {
-        self.properties.as_ref().map(arguments::headers).unwrap_or_default()
+        self.parsed().as_ref().map(arguments::headers).unwrap_or_default()
     }
 
     /// Properties that were taken from, with the blind copies again: whoever keeps the message needs them.
     pub(super) fn with_blind_copies(&self, shown: &Bytes) -> Bytes {
-        let headers = self.properties.as_ref().and_then(|properties| properties.headers().as_ref());
+        let published = self.parsed();
+        let headers = published.as_ref().and_then(|properties| properties.headers().as_ref());
         let blind = headers.and_then(|headers| headers.inner().get(BLIND_COPIES));
         let (Some(blind), Ok(properties)) = (blind, codec::decode_properties(shown)) else { return shown.clone() };
         let mut headers = properties.headers().clone().unwrap_or_default();
@@ -83,8 +93,7 @@ impl Addressing {
     /// # Errors
     /// 406 if it has none.
     pub(super) fn direct_replies(&self, content: &mut Content, queue: Option<&str>) -> Result<(), AmqpError> {
-        let Some(properties) = &self.properties else { return Ok(()) };
-        if properties.reply_to().as_ref().is_none_or(|name| name.as_str() != REPLY_TO) {
+        if !self.wants_direct_reply {
             return Ok(());
         }
         let Some(queue) = queue else {

@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn two_stopped_channels_are_one_block() {
         let said = |understood: bool| {
-            let outgoing = Outgoing::new(0);
+            let outgoing = Outgoing::new(0, &crate::budget::Budget::new(u64::MAX));
             let blockade = Blockade::new(outgoing.clone(), understood);
             let mut lengths = Vec::new();
             let stop = |blockade: &Blockade| blockade.stop("late");

@@ -330,7 +330,7 @@ impl<P: Platform> Channel<P> {
 
     async fn handle(&mut self, request: Request, barrier: u64) -> Result<Flow, AmqpError> {
         match request {
-            Request::Method(method) => {
+            Request::Method(method, _charge) => {
                 let result = self.answer(&method).await;
                 result.map_err(|error| error.caused_by(&method))
             }

@@ -21,7 +21,6 @@ use super::{
     Server,
     access::Door,
     blockade::Blockade,
-    budget::Charge,
     channel::{self, Channel},
     codec::Frame,
     content::{Assembly, Request},
@@ -29,10 +28,12 @@ use super::{
     handshake::{self, Agreed, HandshakeError},
     inbox::Inbox,
     incoming::{Incoming, IncomingError},
+    intake::{Intake, Pause},
     names::in_one_line,
     outgoing::Outgoing,
 };
 use crate::{
+    budget::Charge,
     cluster::{ChannelStatus, Client, ConnectionStatus},
     platform::{Observation, Platform, Sabotage},
 };
@@ -110,7 +111,7 @@ pub(super) async fn serve<P: Platform>(
         }
     };
     let (endings, endings_in) = mpsc::unbounded_channel();
-    let outgoing = Outgoing::new(agreed.frame_max);
+    let outgoing = Outgoing::new(agreed.frame_max, &server.output);
     let writer = outgoing.clone().write_to(platform.clone(), write_half, agreed.heartbeat);
     let broken = endings.clone();
     drop(platform.spawn("amqp-writer", async move {
@@ -130,8 +131,9 @@ pub(super) async fn serve<P: Platform>(
         let (library, vhost) = (&agreed.library, &agreed.vhost);
         tracing::info!("{label}: connected to virtual host '{vhost}' by {library}");
     }
+    let intake = Intake::new(&server.intake);
     let connection =
-        Connection { id, server, agreed, peer, label, client, outgoing, blockade, endings, channels, tags };
+        Connection { id, server, agreed, peer, label, client, outgoing, blockade, endings, channels, intake, tags };
     connection.run(incoming, endings_in).await;
 }
 
@@ -231,6 +233,7 @@ struct Connection<P: Platform> {
     blockade: Rc<Blockade>,
     endings: mpsc::UnboundedSender<Ending>,
     channels: BTreeMap<u16, Slot>,
+    intake: Intake,
     /// See [`channel::Parts::tags`].
     tags: Rc<RefCell<BTreeMap<u16, u64>>>,
 }
@@ -244,7 +247,7 @@ struct Slot {
     task: AbortHandle,
     assembly: Assembly,
     /// The memory of the message that is being assembled.
-    unfinished: Option<Charge>,
+    unfinished: Charge,
 }
 
 /// How a connection ends.
@@ -260,10 +263,8 @@ enum End {
 /// What the reader does after a frame.
 enum Next {
     Read,
-    /// First wait until this channel's inbox has room.
-    WaitFor(Rc<Inbox>),
-    /// First wait until the node has memory for more messages, and this inbox has room.
-    WaitForMemory(Rc<Inbox>),
+    /// First wait for the end of a pause, if there is one, and until this channel's inbox has room.
+    WaitFor(Option<Pause>, Rc<Inbox>),
     /// The client has renewed the secret that it logged in with. A password does not expire, so nothing changes.
     SecretUpdated,
     /// The client has closed the connection.
@@ -277,6 +278,12 @@ impl<P: Platform> Connection<P> {
         mut endings: mpsc::UnboundedReceiver<Ending>,
     ) {
         let end = self.read(&mut incoming, &mut endings).await;
+        // Other connections must not wait for messages that will never be completed.
+        self.intake.end_turn();
+        for slot in self.channels.values_mut() {
+            slot.assembly = Assembly::Idle;
+            slot.unfinished.resize(0);
+        }
         let settled = self.end_channels(&mut endings).await;
         if matches!(end, End::ByClient) || !self.server.cluster.platform().sabotaged(Sabotage::ExclusiveOutlives) {
             self.end_exclusive().await;
@@ -340,6 +347,10 @@ impl<P: Platform> Connection<P> {
                     Some(end) => return end,
                     None => continue,
                 },
+                () = self.intake.turn_expired(&platform) => {
+                    self.intake.end_turn();
+                    continue;
+                }
                 frame = incoming.frame() => frame,
                 () = &mut silence => {
                     tracing::info!("{}: missed two heartbeats", self.label);
@@ -362,29 +373,41 @@ impl<P: Platform> Connection<P> {
                     self.outgoing.method(0, &AMQPClass::Connection(ok));
                 }
                 Ok(Next::Closed) => return End::ByClient,
-                Ok(ref next @ (Next::WaitFor(ref inbox) | Next::WaitForMemory(ref inbox))) => {
-                    while matches!(next, Next::WaitForMemory(_)) && self.server.waiting.is_exceeded() {
-                        tokio::select! {
-                            biased;
-                            ending = endings.recv() => if let Some(end) = ended(ending) {
-                                return end;
-                            },
-                            () = self.server.waiting.room() => {}
-                        }
-                    }
-                    while !inbox.has_room() {
-                        tokio::select! {
-                            biased;
-                            ending = endings.recv() => if let Some(end) = ended(ending) {
-                                return end;
-                            },
-                            () = inbox.room() => {}
-                        }
+                Ok(Next::WaitFor(pause, inbox)) => {
+                    if let Some(end) = self.wait(pause, &inbox, endings).await {
+                        return end;
                     }
                     // The client was not silent: nobody listened.
                     heard.set(platform.now());
                 }
                 Err(error) => return End::Error(error),
+            }
+        }
+    }
+
+    /// Waits until the next frame may be read. Returns how the connection ends, if it ends meanwhile.
+    async fn wait(
+        &mut self,
+        pause: Option<Pause>,
+        inbox: &Inbox,
+        endings: &mut mpsc::UnboundedReceiver<Ending>,
+    ) -> Option<End> {
+        let mut may_read = pin!(async {
+            if let Some(pause) = pause {
+                self.intake.wait(pause, self.server.cluster.platform(), &self.blockade).await;
+            }
+            if !inbox.has_room() {
+                self.intake.end_turn();
+                inbox.room().await;
+            }
+        });
+        loop {
+            tokio::select! {
+                biased;
+                ending = endings.recv() => if let Some(end) = ended(ending) {
+                    return Some(end);
+                },
+                () = &mut may_read => return None,
             }
         }
     }
@@ -454,38 +477,19 @@ impl<P: Platform> Connection<P> {
         }
         let slot = self.channels.get_mut(&number).ok_or_else(|| not_open(number))?;
         let request = feed(&mut slot.assembly)?;
-        let (unfinished, received) = (&self.server.unfinished, slot.assembly.received());
-        slot.unfinished = None;
-        slot.unfinished = (received > 0).then(|| unfinished.charge(received));
-        // Each connection may hold one frame beyond the limit, so other clients cannot lock out small messages.
-        if received > 0 && unfinished.is_exceeded() {
-            let held: usize = self.channels.values().map(|slot| slot.assembly.received()).sum();
-            if held <= self.server.config.frame_max as usize {
-                return Ok(Next::Read);
+        let received = slot.assembly.received();
+        slot.unfinished.resize(received);
+        let pause = match request {
+            Some(mut request) => {
+                let pause = self.intake.charge(&mut request);
+                slot.inbox.push(self.server.cluster.next_barrier(), request);
+                pause
             }
-            let text = format!(
-                "unfinished messages and open transactions exceed this node's limit of {} bytes: send fewer large \
-                 messages at once, or raise --memory",
-                unfinished.limit()
-            );
-            for slot in self.channels.values_mut() {
-                (slot.assembly, slot.unfinished) = (Assembly::Idle, None);
-            }
-            return Err(AmqpError::new(ReplyCode::ResourceError, text));
-        }
-        if let Some(mut request) = request {
-            let weight = request.weight();
-            let mut is_short = false;
-            if let Request::Publish(_, content) = &mut request {
-                content.charge = Some(self.server.waiting.charge(weight));
-                is_short = self.server.waiting.is_exceeded();
-            }
-            slot.inbox.push(self.server.cluster.next_barrier(), request);
-            if is_short {
-                return Ok(Next::WaitForMemory(Rc::clone(&slot.inbox)));
-            }
-        }
-        if slot.inbox.has_room() { Ok(Next::Read) } else { Ok(Next::WaitFor(Rc::clone(&slot.inbox))) }
+            None if received > 0 => self.intake.check_unfinished()?,
+            None => None,
+        };
+        let may_read = pause.is_none() && slot.inbox.has_room();
+        Ok(if may_read { Next::Read } else { Next::WaitFor(pause, Rc::clone(&slot.inbox)) })
     }
 
     /// The state of a channel that is open or being closed.
@@ -532,13 +536,14 @@ impl<P: Platform> Connection<P> {
             blockade: Rc::clone(&self.blockade),
             tags: Rc::clone(&self.tags),
             inbox: Rc::clone(&inbox),
-            events,
+            events: events.limited_by(self.outgoing.budget()),
             state: Rc::clone(&state),
             endings: self.endings.clone(),
             status: Rc::clone(&status),
         });
         let task = cluster.platform().spawn("amqp-channel", channel.run());
-        self.channels.insert(number, Slot { id, state, inbox, task, assembly: Assembly::default(), unfinished: None });
+        let unfinished = self.intake.body_charge();
+        self.channels.insert(number, Slot { id, state, inbox, task, assembly: Assembly::default(), unfinished });
         let open_ok = channel_class::AMQPMethod::OpenOk(channel_class::OpenOk {});
         self.outgoing.method(number, &AMQPClass::Channel(open_ok));
         Ok(())

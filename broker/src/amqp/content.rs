@@ -1,24 +1,33 @@
 //! Puts a message together again: `basic.publish`, content header, body frames (AMQP 0-9-1, 2.3.5).
 
-use amq_protocol::protocol::{
-    AMQPClass,
-    basic::{self, Publish},
+use amq_protocol::{
+    protocol::{
+        AMQPClass,
+        basic::{self, Publish},
+        exchange, queue,
+    },
+    types::{AMQPValue, FieldTable, ShortString},
 };
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::{
-    budget::Charge,
     codec::{BASIC_CLASS, ContentHeader},
     error::{AmqpError, ReplyCode},
 };
+use crate::budget::Charge;
 
-/// Bytes reserved for a body before any of it has arrived: what a header announces costs nothing yet.
-const FIRST_RESERVE: u64 = 64 * 1024;
+/// An upper bound on the names in a method: three short strings.
+const NAMES_BYTES: usize = 3 * 256;
+
+/// The memory of a parsed table with at least one entry: a node of a B-tree.
+const TABLE_BYTES: usize = 11 * ENTRY_BYTES;
+const ENTRY_BYTES: usize = size_of::<ShortString>() + size_of::<AMQPValue>();
 
 /// One complete request on a channel.
 #[derive(Debug, PartialEq)]
 pub(super) enum Request {
-    Method(AMQPClass),
+    /// A method, and its charge against a memory limit.
+    Method(AMQPClass, Option<Charge>),
     Publish(Publish, Content),
     /// A publish whose body, of `size` bytes, is larger than the broker takes. Its frames are discarded.
     TooLarge {
@@ -38,15 +47,61 @@ pub(super) struct Content {
     pub(super) charge: Option<Charge>,
 }
 
+impl Content {
+    pub(super) fn bytes(&self) -> usize {
+        self.properties.len() + self.body.len()
+    }
+}
+
 impl Request {
     /// About how many bytes of memory it takes.
     pub(super) fn weight(&self) -> usize {
-        let fixed = size_of::<Self>();
-        match self {
-            Self::Publish(_, content) => fixed + content.properties.len() + content.body.len(),
-            Self::Method(_) | Self::TooLarge { .. } | Self::ConnectionEnds => fixed,
-        }
+        use basic::AMQPMethod::{Ack, Nack, Reject};
+        size_of::<Self>()
+            + match self {
+                Self::Publish(publish, content) => {
+                    let names = publish.exchange.as_str().len() + publish.routing_key.as_str().len();
+                    names + content.bytes()
+                }
+                Self::Method(AMQPClass::Basic(Ack(_) | Nack(_) | Reject(_)), _) => 0,
+                Self::Method(method, _) => NAMES_BYTES + arguments_of(method).map_or(0, table_bytes),
+                Self::TooLarge { .. } | Self::ConnectionEnds => 0,
+            }
     }
+}
+
+fn arguments_of(method: &AMQPClass) -> Option<&FieldTable> {
+    match method {
+        AMQPClass::Basic(basic::AMQPMethod::Consume(basic::Consume { arguments, .. }))
+        | AMQPClass::Exchange(
+            exchange::AMQPMethod::Declare(exchange::Declare { arguments, .. })
+            | exchange::AMQPMethod::Bind(exchange::Bind { arguments, .. })
+            | exchange::AMQPMethod::Unbind(exchange::Unbind { arguments, .. }),
+        )
+        | AMQPClass::Queue(
+            queue::AMQPMethod::Declare(queue::Declare { arguments, .. })
+            | queue::AMQPMethod::Bind(queue::Bind { arguments, .. })
+            | queue::AMQPMethod::Unbind(queue::Unbind { arguments, .. }),
+        ) => Some(arguments),
+        _ => None,
+    }
+}
+
+/// Estimates the memory of a parsed table, which can be a hundred times its size on the wire.
+fn table_bytes(table: &FieldTable) -> usize {
+    let entries = table.inner().iter().map(|(key, value)| ENTRY_BYTES + key.as_str().len() + value_bytes(value));
+    if table.inner().is_empty() { 0 } else { TABLE_BYTES + entries.sum::<usize>() }
+}
+
+fn value_bytes(value: &AMQPValue) -> usize {
+    size_of::<AMQPValue>()
+        + match value {
+            AMQPValue::FieldTable(table) => table_bytes(table),
+            AMQPValue::FieldArray(array) => array.as_slice().iter().map(value_bytes).sum(),
+            AMQPValue::LongString(text) => text.as_bytes().len(),
+            AMQPValue::ByteArray(bytes) => bytes.as_slice().len(),
+            _ => 0,
+        }
 }
 
 /// Where a channel is between the frames of a message.
@@ -58,7 +113,7 @@ pub(super) enum Assembly {
     Body {
         publish: Publish,
         header: ContentHeader,
-        body: BytesMut,
+        body: Vec<u8>,
     },
     Discarding {
         remaining: u64,
@@ -84,14 +139,14 @@ impl Assembly {
             *self = Self::Header(publish);
             return Ok(None);
         }
-        Ok(Some(Request::Method(method)))
+        Ok(Some(Request::Method(method, None)))
     }
 
     /// `size_max` in bytes of body.
     ///
     /// # Errors
     /// 505 unless a publish came just before; 505 for content of another class.
-    pub(super) fn header(&mut self, header: ContentHeader, size_max: u64) -> Result<Option<Request>, AmqpError> {
+    pub(super) fn header(&mut self, mut header: ContentHeader, size_max: u64) -> Result<Option<Request>, AmqpError> {
         let publish = match std::mem::take(self) {
             Self::Header(publish) => publish,
             Self::Idle => return Err(unexpected("a content header", "a method frame")),
@@ -104,8 +159,9 @@ impl Assembly {
             *self = Self::Discarding { remaining: header.body_size };
             return Ok(Some(Request::TooLarge { size: header.body_size }));
         }
-        let body = BytesMut::with_capacity(header.body_size.min(FIRST_RESERVE) as usize);
-        Ok(self.complete_or_wait(publish, header, body))
+        // A copy, so that the message does not keep a whole read buffer alive.
+        header.properties = Bytes::copy_from_slice(&header.properties);
+        Ok(self.complete_or_wait(publish, header, Vec::new()))
     }
 
     /// # Errors
@@ -116,6 +172,11 @@ impl Assembly {
             Self::Body { publish, header, mut body } => {
                 if body.len() as u64 + size > header.body_size {
                     return Err(unexpected("more body than announced", "a method frame"));
+                }
+                // The announced size costs nothing until its bytes arrive, and no capacity is left over at the end.
+                let needed = body.len() + part.len();
+                if needed > body.capacity() {
+                    body.reserve_exact(needed.max(2 * body.len()).min(header.body_size as usize) - body.len());
                 }
                 body.extend_from_slice(part);
                 Ok(self.complete_or_wait(publish, header, body))
@@ -131,15 +192,13 @@ impl Assembly {
         }
     }
 
-    fn complete_or_wait(&mut self, publish: Publish, header: ContentHeader, body: BytesMut) -> Option<Request> {
+    fn complete_or_wait(&mut self, publish: Publish, header: ContentHeader, body: Vec<u8>) -> Option<Request> {
         if (body.len() as u64) < header.body_size {
             *self = Self::Body { publish, header, body };
             return None;
         }
         let ContentHeader { properties, user_id, .. } = header;
-        // A copy, so that a small message does not keep a whole read buffer alive.
-        let properties = Bytes::copy_from_slice(&properties);
-        Some(Request::Publish(publish, Content { properties, user_id, body: body.freeze(), charge: None }))
+        Some(Request::Publish(publish, Content { properties, user_id, body: body.into(), charge: None }))
     }
 }
 

@@ -66,7 +66,11 @@ async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
         passing_on: BTreeSet::new(),
         warned: false,
     };
-    while cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.learn(queue.dead_numbers())).is_some() {
+    loop {
+        cluster.backlog().room().await;
+        if cluster.with_dead_letters(group, |_, _, queue| forwarder.progress.learn(queue.dead_numbers())).is_none() {
+            break;
+        }
         let round = forwarder.progress.next_round(cluster.platform().now());
         let mut idle = round.is_empty();
         let written = if idle { 0 } else { forwarder.send(round).await };
@@ -108,22 +112,24 @@ struct Forwarder<'a, P: Platform> {
 }
 
 impl<P: Platform> Forwarder<'_, P> {
-    /// Sends as many letters of the round as the disks have room for, and one at least; how many bytes they will write.
+    /// Sends as many letters of the round as memory and disks allow, and one at least. Returns the bytes they will write.
     async fn send(&mut self, round: BTreeSet<MessageNumber>) -> u64 {
         let (cluster, channel) = (self.cluster, self.channel);
         let found = cluster.with_dead_letters(self.group, |name, to, queue| {
-            let (mut letters, mut room) = (Vec::new(), cluster.copying_room().max(1));
+            let (mut letters, mut bytes, room) = (Vec::new(), 0, cluster.copying_room().max(1));
             for number in round {
-                if room == 0 {
+                if bytes >= room {
                     self.progress.defer(number);
                 } else {
                     letters.extend(queue.dead_letter(number));
-                    room = room.saturating_sub(queue.dead_letter_bytes(number));
+                    bytes += queue.dead_letter_bytes(number);
                 }
             }
-            (name.to_owned(), to.clone(), letters)
+            (name.to_owned(), to.clone(), letters, bytes)
         });
-        let (name, to, mut letters) = found.expect("nothing was awaited since the round began");
+        let (name, to, mut letters, bytes) = found.expect("nothing was awaited since the round began");
+        // Many queues may be reading their letters at once.
+        let _letters = cluster.backlog().charge(bytes as usize);
         cluster.read_letters(&mut letters).await;
         // What the exchange is bound to is only known behind it.
         if !cluster.platform().sabotaged(Sabotage::LettersRoutedEarly) {
@@ -146,8 +152,8 @@ impl<P: Platform> Forwarder<'_, P> {
                 }
             }
             let targets = targets.unwrap_or_default();
-            let fits =
-                cluster.try_reserve_copies(&targets, forwarded.message.body.len() + forwarded.message.properties.len());
+            let bytes = forwarded.message.body.len() + forwarded.message.properties.len();
+            let (fits, fanout) = (cluster.try_reserve_copies(&targets, bytes), cluster.fanout(&targets, bytes));
             for target in targets {
                 if !fits && !target.is_transient() || cluster.must_shrink_first(target) {
                     self.progress.pause(target, cluster.platform().now());
@@ -155,10 +161,11 @@ impl<P: Platform> Forwarder<'_, P> {
                 self.progress.route(letter.number, target, || {
                     let message = forwarded.message.clone();
                     if !target.is_transient() {
-                        written += (message.body.len() + message.properties.len()) as u64;
+                        written += bytes as u64;
                     }
                     let ttl = delay.filter(|_| cluster.is_waiting_queue(target)).or(forwarded.ttl);
-                    let sequence = cluster.submit(target, Operation::PublishOn { channel, message, ttl, priority });
+                    let operation = Operation::PublishOn { channel, message, ttl, priority };
+                    let sequence = cluster.submit_copy(&fanout, target, operation);
                     self.passing_on.extend(passes_on(cluster, target).then_some((target, sequence)));
                     (sequence > 0 && !cluster.platform().sabotaged(Sabotage::LettersUnsent)).then_some(sequence)
                 });

@@ -14,7 +14,6 @@ mod access;
 mod addressing;
 mod arguments;
 mod blockade;
-mod budget;
 mod certificate;
 mod channel;
 pub mod codec;
@@ -32,6 +31,7 @@ mod farewell;
 mod handshake;
 mod inbox;
 mod incoming;
+mod intake;
 mod lookup;
 mod methods;
 mod names;
@@ -57,8 +57,9 @@ pub use certificate::CertificateName;
 pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
 
 pub(crate) use self::{access::GUEST_IS_LOCAL, tally::Counted};
-use self::{budget::Budget, passwords::Passwords, tally::Tally};
+use self::{intake::IntakeLimits, passwords::Passwords, tally::Tally};
 use crate::{
+    budget::Budget,
     cluster::Cluster,
     platform::{Listener, Platform},
     routing::MetaOperation,
@@ -80,11 +81,9 @@ pub(crate) struct Server<P: Platform> {
     pub(crate) tally: Tally,
     /// Publishers wait, since messages take too much memory.
     short_of_memory: Cell<bool>,
-    /// Unfinished bodies and open transactions. Only their clients can release this memory, so waiting for it could
-    /// deadlock: a client that exceeds the limit is refused.
-    unfinished: Rc<Budget>,
-    /// Complete messages that wait for their channel. Beyond the limit, publishing connections are not read.
-    waiting: Rc<Budget>,
+    intake: IntakeLimits,
+    /// The output buffers of all connections, and messages that are being read from disk for them.
+    output: Rc<Budget>,
     /// How many clients have not logged in yet.
     greeting: Cell<usize>,
     /// The number of the latest consumer: unique within the node's session.
@@ -97,9 +96,8 @@ impl<P: Platform> Server<P> {
     pub(crate) fn new(cluster: Cluster<P>, config: AmqpConfig) -> Rc<Self> {
         let seats = Seats::new(config.connections_max);
         Rc::new(Self {
-            // One message of the largest size always fits.
-            unfinished: Budget::new(config.contents_max.saturating_add(config.message_size_max)),
-            waiting: Budget::new(config.contents_max),
+            intake: IntakeLimits::new(&config),
+            output: Budget::new(config.contents_max),
             cluster,
             config,
             seats,

@@ -2,7 +2,10 @@
 //!
 //! Whoever has something to say appends whole frames, and the content of a message in one go, so nothing is ever
 //! interleaved. Before taking up new work a channel waits for [`Outgoing::room`]; a client that does not read thus
-//! stops its own channels and costs no more than [`LIMIT`] plus one message per channel.
+//! stops its own channels and costs no more than [`LIMIT`] plus one message.
+//!
+//! The buffers of all connections share a budget. While it is exceeded, large deliveries wait, and a connection whose
+//! client has stopped reading is closed if it keeps another client waiting.
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,7 +20,10 @@ use tokio::{
 };
 
 use super::codec;
-use crate::platform::{Platform, Sabotage};
+use crate::{
+    budget::{Budget, Charge, GUARANTEED_BYTES},
+    platform::{Platform, Sabotage},
+};
 
 /// Bytes that wait for the socket before channels pause.
 pub(super) const LIMIT: usize = 1 << 20;
@@ -27,6 +33,9 @@ const KEPT_BYTES_MAX: usize = 16 << 10;
 
 /// How long the last bytes of an ending connection may take.
 const FAREWELL: Duration = Duration::from_secs(5);
+
+/// How long a socket may accept nothing while other connections wait for the memory of its buffer.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A handle on a connection's output buffer.
 #[derive(Clone)]
@@ -45,11 +54,17 @@ struct Shared {
     filled: Notify,
     drained: Notify,
     frame_max: u32,
+    budget: Rc<Budget>,
+    /// Counts `buffer` and `in_flight`.
+    charge: RefCell<Charge>,
+    /// How many writes the socket has accepted.
+    writes: Cell<u64>,
 }
 
 impl Outgoing {
-    /// `frame_max` in bytes, 0 for no limit.
-    pub(super) fn new(frame_max: u32) -> Self {
+    /// `frame_max` in bytes, 0 for no limit. The buffer counts against `node_budget`.
+    pub(super) fn new(frame_max: u32, node_budget: &Rc<Budget>) -> Self {
+        let budget = node_budget.nested(LIMIT as u64);
         let shared = Shared {
             buffer: RefCell::default(),
             in_flight: Cell::new(0),
@@ -58,6 +73,9 @@ impl Outgoing {
             filled: Notify::new(),
             drained: Notify::new(),
             frame_max,
+            charge: RefCell::new(budget.charge(0)),
+            budget,
+            writes: Cell::new(0),
         };
         Self { shared: Rc::new(shared) }
     }
@@ -71,8 +89,15 @@ impl Outgoing {
         let frame_max = self.shared.frame_max;
         self.append(|buffer| {
             codec::put_method(buffer, channel, method);
+            // Growing frame by frame would allocate up to twice the size. The margin covers the frame headers.
+            buffer.reserve(properties.len() + body.len() + body.len() / 256 + 64);
             codec::put_content(buffer, channel, properties, body, frame_max);
         });
+    }
+
+    /// The budget that must admit a message before it is appended.
+    pub(super) fn budget(&self) -> Rc<Budget> {
+        Rc::clone(&self.shared.budget)
     }
 
     pub(super) fn has_room(&self) -> bool {
@@ -107,7 +132,12 @@ impl Outgoing {
             return;
         }
         write(&mut self.shared.buffer.borrow_mut());
+        self.update_charge();
         self.shared.filled.notify_one();
+    }
+
+    fn update_charge(&self) {
+        self.shared.charge.borrow_mut().resize(self.waiting());
     }
 
     /// The writer: everything that has gathered in one write, then a flush; a heartbeat whenever nothing was sent for
@@ -141,10 +171,8 @@ impl Outgoing {
             shared.in_flight.set(batch.len());
             let written = tokio::select! {
                 biased;
-                written = async {
-                    stream.write_all(&batch).await?;
-                    stream.flush().await
-                } => written.is_ok(),
+                written = self.write_batch(&mut stream, &batch) => written,
+                () = self.stalls_others(&platform) => false,
                 () = self.overdue(&platform) => false,
             };
             if shared.buffer.borrow().is_empty() && batch.capacity() <= KEPT_BYTES_MAX {
@@ -156,6 +184,7 @@ impl Outgoing {
                 shared.broken.set(true);
                 shared.buffer.take();
             }
+            self.update_charge();
             shared.drained.notify_waiters();
             if !written {
                 break;
@@ -165,6 +194,34 @@ impl Outgoing {
             biased;
             _ = stream.shutdown() => {}
             () = platform.sleep(FAREWELL) => {}
+        }
+    }
+
+    /// Writes and flushes `bytes`. Returns false if the stream fails.
+    async fn write_batch(&self, stream: &mut (impl AsyncWrite + Unpin), mut bytes: &[u8]) -> bool {
+        while !bytes.is_empty() {
+            let Ok(written @ 1..) = stream.write(bytes).await else { return false };
+            bytes = &bytes[written..];
+            self.shared.writes.update(|writes| writes + 1);
+        }
+        stream.flush().await.is_ok()
+    }
+
+    /// Ends when the client has read nothing for [`STALL_TIMEOUT`] and another client waits for the memory.
+    async fn stalls_others<P: Platform>(&self, platform: &P) {
+        let shared = &*self.shared;
+        loop {
+            let writes = shared.writes.get();
+            platform.sleep(STALL_TIMEOUT).await;
+            let bytes = self.waiting();
+            if shared.writes.get() == writes && bytes as u64 > GUARANTEED_BYTES && shared.budget.starves_others() {
+                tracing::warn!(
+                    "closing a connection that has not read {bytes} bytes for {} s while other consumers wait for \
+                     memory: set a prefetch limit in its client, or raise --memory",
+                    STALL_TIMEOUT.as_secs()
+                );
+                return;
+            }
         }
     }
 

@@ -30,10 +30,10 @@ use crate::{
 /// Why publishers are asked to wait.
 const BEHIND: &str = "a queue has not caught up with what was published to it";
 /// The same in RabbitMQ's words.
-const LOW_ON_MEMORY: &str = "low on memory";
+pub(super) const LOW_ON_MEMORY: &str = "low on memory";
 const LOW_ON_DISK: &str = "low on disk";
 
-/// Estimated memory of a message in a transaction besides its content, and of each queue name kept with it.
+/// Estimated memory of a message in a transaction besides its content, and of each name kept with it.
 const GATHERED_BYTES: usize = 1024;
 const GATHERED_COPY_BYTES: usize = 128;
 
@@ -78,11 +78,10 @@ impl<P: Platform> Channel<P> {
         };
         groups.retain(|group| !self.cluster().is_outside(*group, &self.parts.vhost));
         let mut routed = Routed { content, addressing, groups };
-        self.check_fanout(&routed)?;
         if self.transaction.is_some() {
             self.charge_transaction(&mut routed)?;
         } else {
-            self.reserve_disk(&routed).await;
+            self.reserve(publish, &routed).await;
         }
         match &mut self.transaction {
             Some(transaction) => transaction.publish(publish, routed, &self.parts.server.cluster.meta()),
@@ -91,32 +90,17 @@ impl<P: Platform> Channel<P> {
         Ok(())
     }
 
-    /// Each replicated queue encodes its own copy of a message, and all copies are submitted at once.
-    ///
-    /// # Errors
-    /// 406 if the copies together exceed the memory limit.
-    fn check_fanout(&self, Routed { content, groups, .. }: &Routed) -> Result<(), AmqpError> {
-        let copies = groups.iter().filter(|group| !group.is_transient()).count() as u64;
-        let (bytes, limit) =
-            ((content.properties.len() + content.body.len()) as u64, self.parts.server.unfinished.limit());
-        if copies * bytes <= limit {
-            return Ok(());
-        }
-        let text = format!(
-            "{copies} copies of a message of {bytes} bytes exceed this node's limit of {limit} bytes: send smaller \
-             messages, or raise --memory"
-        );
-        Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
-    }
-
     /// Counts a message against the memory limit of open transactions.
     ///
     /// # Errors
     /// 406 beyond that limit.
-    fn charge_transaction(&self, Routed { content, groups, .. }: &mut Routed) -> Result<(), AmqpError> {
-        let budget = &self.parts.server.unfinished;
-        let bytes = content.properties.len() + content.body.len();
-        content.charge = Some(budget.charge(bytes + GATHERED_BYTES + groups.len() * GATHERED_COPY_BYTES));
+    fn charge_transaction(&self, Routed { content, addressing, groups }: &mut Routed) -> Result<(), AmqpError> {
+        let (budget, meta) = (&self.parts.server.intake.unfinished, self.cluster().meta());
+        let queues = groups.iter().map(|group| meta.queue_of(*group).map_or(0, |(name, _)| name.len()));
+        // A key counts twice: the header that names it is kept too.
+        let keys = addressing.copies.iter().map(|key| 2 * key.len());
+        let names: usize = queues.chain(keys).map(|length| GATHERED_COPY_BYTES + length).sum();
+        content.charge = Some(budget.charge(content.bytes() + GATHERED_BYTES + names));
         if !budget.is_exceeded() {
             return Ok(());
         }
@@ -128,10 +112,15 @@ impl<P: Platform> Channel<P> {
         Err(AmqpError::new(ReplyCode::PreconditionFailed, text))
     }
 
-    /// Reserves disk space for every stored copy of the message. The publisher is blocked until there is enough.
-    pub(super) async fn reserve_disk(&mut self, Routed { content, groups, .. }: &Routed) {
+    /// Waits until the message can be submitted or returned, which must follow at once. Reserves disk space for every
+    /// stored copy, and blocks the publisher until there is enough.
+    pub(super) async fn reserve(&mut self, publish: &Publish, Routed { content, groups, .. }: &Routed) {
+        if groups.is_empty() && publish.mandatory {
+            let (budget, bytes) = (self.parts.outgoing.budget(), content.bytes());
+            return self.meanwhile(async move { budget.admission(bytes).await }).await;
+        }
         let copies = groups.iter().filter(|group| !group.is_transient()).count() as u64;
-        let bytes = copies * (content.properties.len() + content.body.len()) as u64;
+        let bytes = copies * content.bytes() as u64;
         if !self.cluster().try_reserve_disk(bytes) {
             let cluster = self.cluster().clone();
             self.parts.blockade.stop(LOW_ON_DISK);
@@ -150,6 +139,7 @@ impl<P: Platform> Channel<P> {
             // Before its confirm, as the client expects.
             self.give_back(publish, &content);
         }
+        let bytes = content.bytes() + exchange.len() + routing_key.len();
         let message = Message {
             exchange: exchange.to_owned(),
             routing_key: routing_key.to_owned(),
@@ -162,19 +152,21 @@ impl<P: Platform> Channel<P> {
         let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > most;
         let refused = groups.extract_if(.., overfull).count() > 0;
         let mut operations = Vec::with_capacity(groups.len());
+        let (fanout, mut with_blind_copies) = (cluster.fanout(&groups, bytes), None);
         let copies = std::iter::repeat_n(message, groups.len());
         for (group, mut message) in groups.into_iter().zip(copies) {
             let channel = self.parts.id;
             let delay = addressing.delay.filter(|_| self.cluster().is_waiting_queue(group));
             let delay = delay.map(|delay| tamper::delayed(self.cluster().platform(), delay));
             if delay.is_some() || !addressing.copies.is_empty() && self.routes_again(group) {
-                message.properties = addressing.with_blind_copies(&message.properties);
+                let properties = || addressing.with_blind_copies(&message.properties);
+                message.properties = with_blind_copies.get_or_insert_with(properties).clone();
             }
             let operation = match (delay.or(addressing.ttl), addressing.priority) {
                 (None, 0) => Operation::Publish { channel, message },
                 (ttl, priority) => Operation::PublishOn { channel, message, ttl, priority },
             };
-            let sequence = self.cluster().submit(group, operation);
+            let sequence = self.cluster().submit_copy(&fanout, group, operation);
             if sequence == 0 {
                 // Deleted this moment, as if it had been before.
                 continue;
@@ -305,6 +297,12 @@ impl<P: Platform> Channel<P> {
 
     /// Takes no more requests while the node is short of memory or disk.
     pub(super) async fn wait_for_room(&mut self) {
+        if self.cluster().backlog().is_exceeded() {
+            let backlog = Rc::clone(self.cluster().backlog());
+            self.parts.blockade.stop(BEHIND);
+            self.meanwhile(async move { backlog.room().await }).await;
+            self.parts.blockade.go_on();
+        }
         let (cluster, config) = (self.cluster().clone(), &self.parts.server.config);
         let enough = config.contents_alarm();
         if let Some(shortage) = cluster.shortage(config.contents_max) {

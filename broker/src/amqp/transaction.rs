@@ -46,7 +46,10 @@ impl Transaction {
     }
 
     pub(super) fn settle(&mut self, tags: Vec<u64>, settle: Settle) {
-        self.settles.push((tags, settle));
+        // A settle of all deliveries can cover none, and can be repeated without end.
+        if !tags.is_empty() {
+            self.settles.push((tags, settle));
+        }
     }
 }
 
@@ -120,7 +123,7 @@ impl<P: Platform> Channel<P> {
             self.wait_for_room().await;
             routed.groups.extend(queues.iter().filter_map(|name| Some(self.cluster().meta().queue(name)?.group)));
             routed.groups = self.living(&publish, routed.groups).await;
-            self.reserve_disk(&routed).await;
+            self.reserve(&publish, &routed).await;
             self.submit_routed(&publish, routed);
         }
         let waits = !self.cluster().platform().sabotaged(Sabotage::CommitUnawaited);

@@ -267,8 +267,7 @@ impl<P: Platform> Inner<P> {
                 if to.channel.session == self.session
                     && !Sabotage::DeliveryLost.strikes(&self.platform, delivery.number.0, 100) =>
             {
-                let event = ChannelEvent::Deliver { group, consumer: to.consumer, delivery };
-                self.channels.borrow().tell(to.channel.channel, event);
+                self.queue_delivery(group, to, delivery);
             }
             Effect::Revoked { channel }
                 if channel.session == self.session || self.platform.sabotaged(Sabotage::RevokedEverywhere) =>

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::mpsc;
 
-use super::ChannelEvent;
+use super::{ChannelEvent, events::Queued};
 use crate::platform::GroupId;
 
 #[derive(Default)]
@@ -14,14 +14,14 @@ pub(super) struct Channels {
 }
 
 struct Channel {
-    events: mpsc::UnboundedSender<ChannelEvent>,
+    events: mpsc::UnboundedSender<Queued>,
     /// The groups that the channel has used, which may hold something for it.
     groups: BTreeSet<GroupId>,
 }
 
 impl Channels {
     /// Opens a channel with an id that this session never used before.
-    pub(super) fn open(&mut self) -> (u64, mpsc::UnboundedReceiver<ChannelEvent>) {
+    pub(super) fn open(&mut self) -> (u64, mpsc::UnboundedReceiver<Queued>) {
         let (events, receiver) = mpsc::unbounded_channel();
         self.last += 1;
         self.open.insert(self.last, Channel { events, groups: BTreeSet::new() });
@@ -40,16 +40,16 @@ impl Channels {
     }
 
     /// Tells a channel; one that is closed, or whose client is gone, hears nothing.
-    pub(super) fn tell(&self, channel: u64, event: ChannelEvent) {
+    pub(super) fn tell(&self, channel: u64, event: impl Into<Queued>) {
         if let Some(channel) = self.open.get(&channel) {
-            channel.events.send(event).ok();
+            channel.events.send(event.into()).ok();
         }
     }
 
     /// Tells every channel that has used the group.
     pub(super) fn tell_users(&self, group: GroupId, event: &ChannelEvent) {
         for channel in self.open.values().filter(|channel| channel.groups.contains(&group)) {
-            channel.events.send(event.clone()).ok();
+            channel.events.send(event.clone().into()).ok();
         }
     }
 
@@ -58,7 +58,7 @@ impl Channels {
         for channel in self.open.values_mut() {
             if channel.groups.remove(&group) {
                 let event = if lost { ChannelEvent::QueueLost { group } } else { ChannelEvent::QueueDeleted { group } };
-                channel.events.send(event).ok();
+                channel.events.send(event.into()).ok();
             }
         }
     }

@@ -1,47 +1,77 @@
 //! What a client channel hears, in order, with messages that are on disk read back.
+//!
+//! A consumer that does not read its socket leaves its deliveries waiting here. They would keep their messages in memory
+//! after the queue has moved them to disk. So beyond a limit for the node, a delivery waits without its message, and
+//! fetches it from the queue when its turn comes.
 
-use std::{future::Future, pin::Pin};
+use std::{future::Future, pin::Pin, rc::Rc};
 
 use tokio::sync::mpsc;
 
-use super::{ChannelEvent, Cluster};
+use super::{ChannelEvent, Cluster, Inner};
 use crate::{
-    platform::{Platform, Sabotage},
-    queue::{DeadLetter, Delivery, Message, Outcome, Spot},
+    budget::{Budget, Charge},
+    platform::{GroupId, Platform, Sabotage},
+    queue::{ConsumerKey, DeadLetter, Delivery, Message, Outcome, Spot},
     storage::Pages,
 };
 
 /// The events of one channel.
 pub struct Events<P: Platform> {
     cluster: Cluster<P>,
-    receiver: mpsc::UnboundedReceiver<ChannelEvent>,
-    /// The next one, as long as its message is being read.
-    next: Option<(ChannelEvent, Reading)>,
+    receiver: mpsc::UnboundedReceiver<Queued>,
+    /// The next event, while it waits for the budget or the disk.
+    next: Option<Loading>,
+    /// The memory of messages on their way to the client. A delivery waits until this budget admits it.
+    budget: Rc<Budget>,
 }
 
-/// A message on its way from the disk.
-type Reading = Pin<Box<dyn Future<Output = Message>>>;
+/// Yields an event with its message, or `None` for a delivery that the queue has taken back meanwhile.
+type Loading = Pin<Box<dyn Future<Output = Option<ChannelEvent>>>>;
+
+/// An event that waits for its channel.
+pub(super) struct Queued {
+    event: ChannelEvent,
+    /// The size of a message that was left in its queue.
+    detached_bytes: Option<usize>,
+    /// Counts a message that the event keeps in memory.
+    _charge: Option<Charge>,
+}
+
+impl From<ChannelEvent> for Queued {
+    fn from(event: ChannelEvent) -> Self {
+        Self { event, detached_bytes: None, _charge: None }
+    }
+}
 
 impl<P: Platform> Events<P> {
-    pub(super) fn new(cluster: Cluster<P>, receiver: mpsc::UnboundedReceiver<ChannelEvent>) -> Self {
-        Self { cluster, receiver, next: None }
+    pub(super) fn new(cluster: Cluster<P>, receiver: mpsc::UnboundedReceiver<Queued>) -> Self {
+        Self { cluster, receiver, next: None, budget: Budget::new(u64::MAX) }
+    }
+
+    /// Makes deliveries wait until `budget` admits them.
+    pub(crate) fn limited_by(self, budget: Rc<Budget>) -> Self {
+        Self { budget, ..self }
     }
 
     /// The next event; `None` after the channel was closed. Cancel-safe.
     pub async fn recv(&mut self) -> Option<ChannelEvent> {
-        if self.next.is_none() {
-            let event = self.receiver.recv().await?;
-            if let Some(event) = self.complete(event) {
-                return Some(event);
+        loop {
+            let event = match &mut self.next {
+                Some(loading) => {
+                    let event = loading.await;
+                    self.next = None;
+                    event
+                }
+                None => {
+                    let queued = self.receiver.recv().await?;
+                    self.complete(queued)
+                }
+            };
+            if event.is_some() {
+                return event;
             }
         }
-        let (_, reading) = self.next.as_mut()?;
-        let message = reading.await;
-        let (mut event, _) = self.next.take()?;
-        if let Some(delivery) = delivery_in(&mut event) {
-            (delivery.message, delivery.paged) = (message, None);
-        }
-        Some(event)
     }
 
     /// The next event, if there is one that waits for nothing.
@@ -52,23 +82,46 @@ impl<P: Platform> Events<P> {
         if self.next.is_some() && !self.cluster.platform().sabotaged(Sabotage::ReadOvertaken) {
             return Err(mpsc::error::TryRecvError::Empty);
         }
-        let event = self.receiver.try_recv()?;
-        self.complete(event).ok_or(mpsc::error::TryRecvError::Empty)
+        let queued = self.receiver.try_recv()?;
+        self.complete(queued).ok_or(mpsc::error::TryRecvError::Empty)
     }
 
-    /// The event with its message; `None` if that has to be read first.
-    fn complete(&mut self, mut event: ChannelEvent) -> Option<ChannelEvent> {
-        let Some(delivery) = delivery_in(&mut event) else { return Some(event) };
-        let Some(spot) = delivery.paged.clone() else { return Some(event) };
-        let pages = self.cluster.pages();
-        if let Some(contents) = pages.look(spot.page()) {
-            (delivery.message, delivery.paged) = (spot.message(&contents), None);
-            return Some(event);
+    /// The event with its message; `None` if that has to be loaded first.
+    fn complete(&mut self, mut queued: Queued) -> Option<ChannelEvent> {
+        let Some(delivery) = delivery_in(&mut queued.event) else { return Some(queued.event) };
+        let attached_bytes = delivery.paged.as_ref().map_or(content_bytes(&delivery.message), Spot::bytes);
+        let bytes = queued.detached_bytes.unwrap_or(attached_bytes);
+        if queued.detached_bytes.is_none() && self.budget.admits(bytes) {
+            let Some(spot) = &delivery.paged else { return Some(queued.event) };
+            if let Some(contents) = self.cluster.pages().look(spot.page()) {
+                (delivery.message, delivery.paged) = (spot.message(&contents), None);
+                return Some(queued.event);
+            }
         }
-        let cluster = self.cluster.clone();
-        self.next = Some((event, Box::pin(async move { cluster.read(&spot).await })));
+        self.next = Some(Box::pin(self.cluster.clone().load(queued, bytes, Rc::clone(&self.budget))));
         None
     }
+}
+
+impl<P: Platform> Inner<P> {
+    /// Hands a delivery of a replicated queue to its channel.
+    pub(super) fn queue_delivery(&self, group: GroupId, to: ConsumerKey, mut delivery: Delivery) {
+        let (budget, bytes) = (&self.room.queued_deliveries, content_bytes(&delivery.message));
+        let detaches = bytes > 0
+            && budget.is_exceeded()
+            && self.queues.borrow().get(&group).is_some_and(|queue| queue.state.holder(delivery.number).is_some());
+        if detaches {
+            delivery.message = Message::default();
+        }
+        let event = ChannelEvent::Deliver { group, consumer: to.consumer, delivery };
+        let charge = (!detaches).then(|| budget.charge(bytes));
+        let queued = Queued { event, detached_bytes: detaches.then_some(bytes), _charge: charge };
+        self.channels.borrow().tell(to.channel.channel, queued);
+    }
+}
+
+fn content_bytes(message: &Message) -> usize {
+    message.properties.len() + message.body.len()
 }
 
 fn delivery_in(event: &mut ChannelEvent) -> Option<&mut Delivery> {
@@ -87,6 +140,22 @@ impl<P: Platform> Cluster<P> {
 
     fn pages(&self) -> &Pages<P::Disk> {
         self.inner.pages.get().expect("only what went to a page is read from there")
+    }
+
+    /// Waits until `budget` admits a message of `bytes`, then fetches the message from its queue or from disk.
+    async fn load(self, mut queued: Queued, bytes: usize, budget: Rc<Budget>) -> Option<ChannelEvent> {
+        budget.admission(bytes).await;
+        if let (ChannelEvent::Deliver { group, delivery, .. }, Some(_)) = (&mut queued.event, queued.detached_bytes) {
+            (delivery.message, delivery.paged) =
+                self.inner.queues.borrow().get(group)?.state.held_message(delivery.number)?;
+        }
+        if let Some(delivery) = delivery_in(&mut queued.event)
+            && let Some(spot) = delivery.paged.take()
+        {
+            let _page = budget.charge(spot.page().place().total() as usize);
+            delivery.message = self.read(&spot).await;
+        }
+        Some(queued.event)
     }
 
     /// Reads a message from disk. If that fails the node ends.

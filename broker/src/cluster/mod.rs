@@ -16,6 +16,7 @@ mod drain;
 mod due;
 mod ended;
 mod events;
+mod fanout;
 mod handover;
 mod host;
 mod level;

@@ -4,10 +4,12 @@
 //! or was proposed to a leader that is no more, is proposed again from the first unapplied one; the state machine
 //! drops what it has seen. So duplicates in the log are bounded by one window per change of leader, and by a wait that
 //! doubles otherwise.
+//!
+//! A copy of a large fanout is withheld until [`super::fanout`] releases it. Nothing behind it is proposed before that.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, rc::Rc, time::Duration};
 
-use crate::replication::to_commit;
+use crate::{budget::Charge, replication::to_commit};
 
 /// A command holds no more than this many operations and, unless a single one is larger, this many bytes.
 const COMMAND_OPERATIONS_MAX: usize = 256;
@@ -29,6 +31,12 @@ pub(super) struct Pending<T> {
     proposed: usize,
     proposed_bytes: usize,
     resend: Resend,
+    /// The memory of messages, by ascending sequence. The copies of a message share one charge.
+    charges: VecDeque<(u64, Rc<Charge>)>,
+    /// The sequences of the operations that must not be proposed yet, ascending.
+    withheld: VecDeque<u64>,
+    /// The sequence of the last operation that was released.
+    released: u64,
 }
 
 struct Resend {
@@ -51,7 +59,8 @@ impl<T: Clone> Pending<T> {
     /// `resend_after` is the wait before unapplied operations are proposed again.
     pub(super) fn new(resend_after: Duration) -> Self {
         let resend = Resend { after: resend_after, wait: resend_after, moved: Duration::ZERO };
-        Self { first: 1, operations: VecDeque::new(), bytes: 0, proposed: 0, proposed_bytes: 0, resend }
+        let (operations, charges, withheld) = Default::default();
+        Self { first: 1, operations, bytes: 0, proposed: 0, proposed_bytes: 0, resend, charges, withheld, released: 0 }
     }
 
     /// Adds an operation of about `bytes` bytes; returns its sequence.
@@ -59,6 +68,43 @@ impl<T: Clone> Pending<T> {
         self.operations.push_back((operation, bytes));
         self.bytes += bytes;
         self.first + self.operations.len() as u64 - 1
+    }
+
+    /// Keeps `charge` until the operation that was just pushed as `sequence` is applied.
+    pub(super) fn attach(&mut self, sequence: u64, charge: Rc<Charge>) {
+        self.charges.push_back((sequence, charge));
+    }
+
+    /// Keeps the operation that was just pushed as `sequence` from being proposed until it is released.
+    pub(super) fn withhold(&mut self, sequence: u64) {
+        self.withheld.push_back(sequence);
+    }
+
+    /// Releases the first withheld operation. Returns its sequence and its bytes.
+    pub(super) fn release(&mut self) -> Option<(u64, usize)> {
+        self.released = self.withheld.pop_front()?;
+        let operation = self.released.checked_sub(self.first).and_then(|index| self.operations.get(index as usize));
+        Some((self.released, operation.map_or(0, |(_, bytes)| *bytes)))
+    }
+
+    pub(super) fn has_unreleased(&self) -> bool {
+        !self.withheld.is_empty()
+    }
+
+    /// Whether every released operation is applied.
+    pub(super) fn has_applied_released(&self) -> bool {
+        self.has_applied(self.released)
+    }
+
+    /// Whether an operation that `wanted` picks is not withheld itself, but waits behind one that is.
+    pub(super) fn unreleased_blocks(&self, wanted: impl Fn(&T) -> bool) -> bool {
+        let mut behind = (self.first..).zip(&self.operations).skip(self.proposable());
+        behind.any(|(sequence, (operation, _))| self.withheld.binary_search(&sequence).is_err() && wanted(operation))
+    }
+
+    /// How many operations precede the first withheld one.
+    fn proposable(&self) -> usize {
+        self.withheld.front().map_or(self.operations.len(), |sequence| sequence.saturating_sub(self.first) as usize)
     }
 
     /// Bytes submitted and not yet applied.
@@ -91,6 +137,9 @@ impl<T: Clone> Pending<T> {
         }
         let (operation, bytes) = self.operations.pop_front()?;
         self.bytes -= bytes;
+        if self.charges.front().is_some_and(|(sequence, _)| *sequence == self.first) {
+            self.charges.pop_front();
+        }
         if self.proposed > 0 {
             self.proposed -= 1;
             self.proposed_bytes -= bytes;
@@ -112,7 +161,7 @@ impl<T: Clone> Pending<T> {
         while self.may_propose() {
             let first = self.first + self.proposed as u64;
             let (mut operations, mut bytes) = (Vec::new(), 0);
-            for (operation, size) in self.operations.range(self.proposed..) {
+            for (operation, size) in self.operations.range(self.proposed..self.proposable()) {
                 let full = operations.len() >= operations_max || bytes + size > COMMAND_BYTES_MAX;
                 if full && !operations.is_empty() {
                     break;
@@ -133,7 +182,7 @@ impl<T: Clone> Pending<T> {
 
     /// Whether there is something to propose and the window has room.
     pub(super) fn may_propose(&self) -> bool {
-        self.proposed < self.operations.len() && self.proposed < WINDOW_OPERATIONS && self.proposed_bytes < WINDOW_BYTES
+        self.proposed < self.proposable() && self.proposed < WINDOW_OPERATIONS && self.proposed_bytes < WINDOW_BYTES
     }
 
     /// Takes back all proposals: whoever got them may have lost them.
@@ -194,6 +243,20 @@ mod tests {
         pending.rewind();
         assert_eq!(sequences(pending.gather(Duration::ZERO)), [(2, vec![8])]);
         assert_eq!(pending.bytes(), 10);
+    }
+
+    #[test]
+    fn nothing_overtakes_a_withheld_operation() {
+        let mut pending = Pending::new(RESEND);
+        pending.push(7, 10);
+        let withheld = pending.push(8, 20);
+        pending.withhold(withheld);
+        assert!(!pending.unreleased_blocks(|_| true));
+        pending.push(9, 10);
+        assert!(pending.unreleased_blocks(|_| true));
+        assert_eq!(sequences(pending.gather(Duration::ZERO)), [(1, vec![7])]);
+        assert_eq!(pending.release(), Some((2, 20)));
+        assert_eq!(sequences(pending.gather(Duration::ZERO)), [(2, vec![8, 9])]);
     }
 
     #[test]

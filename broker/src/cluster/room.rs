@@ -4,13 +4,19 @@
 //! snapshot; so if memory runs short, the queues that take the most are asked for one. If messages come faster than
 //! that, or the disk is nearly full, publishers have to wait: all nodes would run out of it at once.
 
-use std::{cell::Cell, collections::BinaryHeap, rc::Rc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BinaryHeap},
+    rc::Rc,
+    time::Duration,
+};
 
 use tokio::sync::Notify;
 
-use super::{Cluster, Inner};
+use super::{Cluster, Inner, fanout::Fanouts};
 use crate::{
-    platform::{Chaos, Disk, GroupId, Platform, Sabotage},
+    budget::Budget,
+    platform::{Chaos, Disk, GroupId, NodeId, Platform, Sabotage},
     queue::QueueState,
     storage::Pages,
 };
@@ -47,6 +53,9 @@ const LIGHT_BYTES_MIN: u64 = 512 << 10;
 /// Pages that nobody needs any more may fill so many files before anybody looks for them.
 const WASTED_FILES: u64 = 2;
 
+/// Deliveries that wait for their channel may keep this fraction of `--memory` alive.
+const QUEUED_DELIVERIES_DIVISOR: u64 = 4;
+
 /// What the messages on this node take.
 pub(super) struct Room {
     /// Bytes of bodies and properties in memory, over all queues.
@@ -62,10 +71,17 @@ pub(super) struct Room {
     came: Cell<u64>,
     may_come: Cell<u64>,
     due: Notify,
-    /// Bytes of messages that may still be accepted before the next measurement of the disk.
-    unreserved: Cell<u64>,
+    /// Bytes of messages that were reserved since this process started.
+    reserved: Cell<u64>,
+    /// The value that `reserved` may reach according to the last measurement of this node's disk.
+    own_limit: Cell<u64>,
+    /// For each connected peer that reports its disk: the serial number of its last report, and the resulting limit.
+    peer_limits: RefCell<BTreeMap<NodeId, (u64, u64)>>,
     /// A publish waits for the next measurement, because its copies did not fit.
     reservation_waits: Cell<bool>,
+    pub(super) fanouts: Fanouts,
+    /// The contents of deliveries that wait for their channel.
+    pub(super) queued_deliveries: Rc<Budget>,
 }
 
 impl Default for Room {
@@ -79,8 +95,12 @@ impl Default for Room {
             came: Cell::new(0),
             may_come: Cell::new(u64::MAX),
             due: Notify::new(),
-            unreserved: Cell::new(u64::MAX),
+            reserved: Cell::new(0),
+            own_limit: Cell::new(u64::MAX),
+            peer_limits: RefCell::default(),
             reservation_waits: Cell::new(false),
+            fanouts: Fanouts::default(),
+            queued_deliveries: Budget::new(u64::MAX),
         }
     }
 }
@@ -195,9 +215,10 @@ impl<P: Platform> Cluster<P> {
         room.is_short_of_disk().then(|| (room.disk_min.get() / COPYING_PART).max(COPYING_RATE_MIN))
     }
 
-    /// How many bytes may be copied at once, before anybody has looked at the disk again.
+    /// How many bytes of dead letters may be read and copied at once, given the memory and the last disk measurement.
     pub(crate) fn copying_room(&self) -> u64 {
-        self.copying_rate().unwrap_or(u64::MAX).min(self.inner.room.may_come.get())
+        let room = &self.inner.room;
+        self.copying_rate().unwrap_or(u64::MAX).min(room.may_come.get()).min(room.fanouts.window_bytes())
     }
 
     /// Whether nothing may be copied to this queue until its consumers have taken some of what it has.
@@ -206,16 +227,17 @@ impl<P: Platform> Cluster<P> {
         self.copying_rate().is_some_and(has_more)
     }
 
-    /// Reserves space on this node's disk for `bytes` of messages, which must be submitted at once. False if they do
-    /// not fit above the limit.
+    /// Reserves space on the disks of all nodes for `bytes` of messages, which must be submitted at once. False if they
+    /// do not fit above the limit of one of them.
     pub(crate) fn try_reserve_disk(&self, bytes: u64) -> bool {
         let room = &self.inner.room;
-        let left = room.unreserved.get().checked_sub(bytes);
-        match left {
-            Some(left) => room.unreserved.set(left),
-            None => room.reservation_waits.set(true),
+        let limit = room.peer_limits.borrow().values().map(|(_, limit)| *limit).fold(room.own_limit.get(), u64::min);
+        let fits = bytes <= limit.saturating_sub(room.reserved.get());
+        match fits {
+            true => room.reserved.update(|reserved| reserved + bytes),
+            false => room.reservation_waits.set(true),
         }
-        left.is_some()
+        fits
     }
 
     /// Whether a dead letter or delayed message of `bytes` may be copied to `targets` now. The first copy replaces the
@@ -229,7 +251,8 @@ impl<P: Platform> Cluster<P> {
     /// Waits until [`Self::try_reserve_disk`] succeeds. Cancel-safe.
     pub(crate) async fn reserve_disk(&self, bytes: u64) {
         self.inner.room.due.notify_one();
-        while !self.try_reserve_disk(bytes) {
+        // A peer whose disk is nearly full sends no reports, so its limit may be outdated.
+        while self.inner.room.others_are_low.get() || !self.try_reserve_disk(bytes) {
             self.inner.applied.notified().await;
         }
     }
@@ -241,10 +264,12 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// From now on queues move to disk what goes beyond `messages_max` bytes, and publishers wait as long as the disk
-    /// has less than `disk_min` bytes left.
-    pub(crate) fn keep_room(&self, messages_max: u64, disk_min: u64) {
-        self.inner.room.messages_max.set(messages_max);
+    /// Starts to enforce the limits. Queues move to disk what exceeds half of `memory`, and publishers wait while the
+    /// disk has less than `disk_min` left. Both are in bytes.
+    pub(crate) fn keep_room(&self, memory: u64, disk_min: u64) {
+        self.inner.room.messages_max.set(memory / 2);
+        self.inner.room.fanouts.set_memory(memory);
+        self.inner.room.queued_deliveries.set_limit(memory / QUEUED_DELIVERIES_DIVISOR);
         self.inner.room.disk_min.set(disk_min);
         let inner = Rc::clone(&self.inner);
         let late = self.platform().sabotaged(Sabotage::DiskSeenLate);
@@ -262,7 +287,9 @@ impl<P: Platform> Cluster<P> {
                         () = inner.links.disks_changed() => inner.look_after_others(),
                     }
                 }
-                let reservation_waits = inner.room.reservation_waits.get();
+                // Logs may still hold consumed messages, in the space that a publisher on any node waits for.
+                let reservation_waits = inner.room.reservation_waits.get()
+                    || inner.links.disk_reports().values().any(|report| report.reservation_waits);
                 inner.look_after_disk(disk_min).await;
                 inner.look_after_others();
                 inner.wasteful().into_iter().for_each(|group| inner.driver.snapshot(group));
@@ -295,7 +322,6 @@ impl<P: Platform> Inner<P> {
         let queues = self.queues.borrow();
         let stored = queues.iter().filter(|(group, _)| !group.is_transient());
         let in_memory: u64 = stored.map(|(_, queue)| queue.state.bytes_in_memory()).sum();
-        let submitted: u64 = queues.active().map(|(_, queue)| queue.pending.bytes() as u64).sum();
         drop(queues);
         let (room, unused) = (pages.room(), free.saturating_sub(pages.unwritten_bytes() + in_memory));
         let left = unused.saturating_add(pages.spare_bytes()).saturating_sub(room.reserved_bytes());
@@ -304,8 +330,11 @@ impl<P: Platform> Inner<P> {
         // the alarm is raised.
         let margin = pages.file_bytes() / LOOKS_IN_A_FILE;
         let is_unlimited = disk_min == 0 || free == u64::MAX || self.platform.sabotaged(Sabotage::DiskSeenLate);
-        self.room.unreserved.set(if is_unlimited { u64::MAX } else { (spare / 2 + margin).saturating_sub(submitted) });
-        if self.room.reservation_waits.replace(false) {
+        let unreserved =
+            if is_unlimited { u64::MAX } else { (spare / 2 + margin).saturating_sub(self.submitted_bytes()) };
+        self.room.own_limit.set(self.room.reserved.get().saturating_add(unreserved));
+        let reservation_waits = self.room.reservation_waits.replace(false);
+        if reservation_waits {
             self.applied.notify_waiters();
         }
         self.room.came.set(0);
@@ -317,7 +346,7 @@ impl<P: Platform> Inner<P> {
         let kept = disk_min / KEPT_PART;
         // Only if publishers wait does a snapshot that had no room here become smaller.
         let low = spare == 0 && disk_min > 0 || room.wanted_bytes() > 0;
-        self.links.say_disk_is_low(low);
+        self.links.report_disk(low, unreserved, reservation_waits);
         room.measured((disk_min > 0).then(|| unused.saturating_sub(kept)), low);
         if self.room.disk_is_low.replace(low) != low {
             match low {
@@ -332,8 +361,30 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// The same of the other nodes' disks, by what they say.
+    /// Bytes that this node has submitted and not yet applied. No disk measurement is sure to include them.
+    fn submitted_bytes(&self) -> u64 {
+        self.queues.borrow().active().map(|(_, queue)| queue.pending.bytes() as u64).sum()
+    }
+
+    /// Derives a reservation limit from each new disk report of a peer.
+    fn update_peer_limits(&self) {
+        let (room, reports) = (&self.room, self.links.disk_reports());
+        let mut limits = room.peer_limits.borrow_mut();
+        limits.retain(|node, _| reports.contains_key(node));
+        for (node, report) in reports {
+            if limits.get(&node).is_none_or(|(serial, _)| *serial != report.serial) {
+                let unreserved = report.unreserved_bytes.saturating_sub(self.submitted_bytes());
+                limits.insert(node, (report.serial, room.reserved.get().saturating_add(unreserved)));
+            }
+        }
+        if room.reservation_waits.get() {
+            self.applied.notify_waiters();
+        }
+    }
+
+    /// Updates the alarm and the reservation limits from the peers' pings.
     fn look_after_others(&self) {
+        self.update_peer_limits();
         let low = self.links.nodes_with_low_disks();
         if self.room.others_are_low.replace(!low.is_empty()) == low.is_empty() {
             match low.first() {

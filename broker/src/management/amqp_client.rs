@@ -5,7 +5,7 @@ use amq_protocol::protocol::{
     AMQPClass, basic, channel, confirm,
     connection::{self, AMQPMethod as Connection},
 };
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use crate::amqp::{
@@ -36,7 +36,7 @@ impl Refused {
 pub(super) struct Got {
     pub(super) ok: basic::GetOk,
     pub(super) properties: basic::AMQPProperties,
-    pub(super) body: Bytes,
+    pub(super) body_bytes: usize,
 }
 
 /// An open channel.
@@ -107,7 +107,7 @@ impl AmqpClient {
         }
     }
 
-    /// Takes a message out of a queue, if there is one.
+    /// Takes a message out of a queue, if there is one. Its body is discarded unless [`Self::body`] is called next.
     pub(super) async fn get(&mut self, queue: &str) -> Result<Option<Got>, Refused> {
         let get = basic::Get { queue: queue.into(), no_ack: false };
         let answer = self.call(AMQPClass::Basic(basic::AMQPMethod::Get(get))).await?;
@@ -115,15 +115,20 @@ impl AmqpClient {
         let Frame::Header(_, header) = self.frame().await? else {
             return Err(Refused::new(0, "the broker answers out of turn"));
         };
-        let mut body = BytesMut::new();
-        while (body.len() as u64) < header.body_size {
+        let properties = codec::decode_properties(&header.properties)
+            .map_err(|error| Refused::new(0, &format!("the message's properties are damaged: {error}")))?;
+        Ok(Some(Got { ok, properties, body_bytes: header.body_size as usize }))
+    }
+
+    /// Reads the body of the message that [`Self::get`] has just returned.
+    pub(super) async fn body(&mut self, got: &Got) -> Result<Vec<u8>, Refused> {
+        let mut body = Vec::with_capacity(got.body_bytes);
+        while body.len() < got.body_bytes {
             if let Frame::Body(_, part) = self.frame().await? {
                 body.extend_from_slice(&part);
             }
         }
-        let properties = codec::decode_properties(&header.properties)
-            .map_err(|error| Refused::new(0, &format!("the message's properties are damaged: {error}")))?;
-        Ok(Some(Got { ok, properties, body: body.freeze() }))
+        Ok(body)
     }
 
     pub(super) async fn send(&mut self, channel: u16, method: &AMQPClass) -> Result<(), Refused> {

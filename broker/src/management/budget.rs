@@ -54,6 +54,11 @@ impl Reservation {
         Ok(())
     }
 
+    /// Returns everything that was reserved so far.
+    pub(super) fn clear(&mut self) {
+        *self = self.budget.reservation();
+    }
+
     /// A response body that keeps the reservation until the client has read it.
     pub(super) fn attach(self, bytes: Vec<u8>) -> Bytes {
         struct Reserved {

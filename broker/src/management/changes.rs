@@ -18,6 +18,7 @@ use super::{
     amqp_client::{AmqpClient, Got, Refused},
     answer::Answer,
     api::DEFAULT_EXCHANGE,
+    budget::Reservation,
     objects::{properties_key, quoted},
     request::Asked,
     users::everything,
@@ -248,10 +249,10 @@ impl<P: Platform> Management<P> {
         let mut memory = self.budget.reservation();
         for _ in 0..count {
             let Some(got) = channel.get(short(name)?.as_str()).await? else { break };
-            let fits = memory.grow(2 * got.body.len()).and_then(|()| {
-                let text = message(&got, as_text, cut).to_string();
-                memory.grow(text.len()).map(|()| text)
-            });
+            let fits = match memory.grow(2 * got.body_bytes) {
+                Ok(()) => message(&got, &channel.body(&got).await?, as_text, cut, &mut memory),
+                Err(refusal) => Err(refusal),
+            };
             // A message that does not fit stays unacknowledged, and is requeued when the channel closes.
             match fits {
                 Ok(text) => messages.extend(last.map(|_| b',').into_iter().chain(text.into_bytes())),
@@ -300,17 +301,29 @@ fn node_id(name: &str) -> Option<NodeId> {
     name.strip_prefix('n')?.parse().ok().map(NodeId)
 }
 
-fn message(Got { ok, properties, body }: &Got, as_text: bool, cut: Option<usize>) -> Json {
+/// A message as JSON text. The memory for the text is reserved before it is built.
+fn message(
+    Got { ok, properties, .. }: &Got,
+    body: &[u8],
+    as_text: bool,
+    cut: Option<usize>,
+    memory: &mut Reservation,
+) -> Result<String, Answer> {
     let shown = &body[..cut.unwrap_or(usize::MAX).min(body.len())];
     let (payload, encoding) = match std::str::from_utf8(shown) {
         Ok(text) if as_text => (text.to_owned(), "string"),
         _ => (BASE64_STANDARD.encode(shown), "base64"),
     };
-    json!({
+    // JSON writes a control character in up to six bytes.
+    let estimate = payload.len() + 5 * payload.bytes().filter(u8::is_ascii_control).count();
+    memory.grow(estimate)?;
+    let text = json!({
         "payload": payload, "payload_encoding": encoding, "payload_bytes": body.len(), "redelivered": ok.redelivered,
         "exchange": ok.exchange.as_str(), "routing_key": ok.routing_key.as_str(), "message_count": ok.message_count,
         "properties": values::from_properties(properties),
     })
+    .to_string();
+    memory.grow(text.len().saturating_sub(estimate)).map(|()| text)
 }
 
 /// A name that AMQP can say.

@@ -150,7 +150,10 @@ async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes
         let Ok(bytes) = &mut kept else { continue };
         match memory.grow(cost.of(chunk)) {
             Ok(()) => bytes.extend_from_slice(chunk),
-            Err(refusal) => kept = Err(refusal),
+            Err(refusal) => {
+                kept = Err(refusal);
+                memory.clear();
+            }
         }
     }
     kept.map(Bytes::from)

@@ -54,6 +54,11 @@ impl Spot {
         &self.page
     }
 
+    /// The size of the encoded message.
+    pub(crate) fn bytes(&self) -> usize {
+        (self.end - self.start) as usize
+    }
+
     /// The message, out of the contents of its page.
     ///
     /// # Panics

@@ -273,6 +273,11 @@ impl QueueState {
         self.messages.held().get(&message).map(|held| held.channel)
     }
 
+    /// A message that a channel holds. If it is on disk: an empty message, and its place.
+    pub(crate) fn held_message(&self, number: MessageNumber) -> Option<(super::Message, Option<super::Spot>)> {
+        self.messages.held().get(&number).map(|held| held.item.message())
+    }
+
     /// Whether `session` has consumers here or holds messages.
     pub fn holds_for(&self, session: Session) -> bool {
         !self.channels_of(session).is_empty()

@@ -21,6 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
+pub(crate) use disks::DiskReport;
 use sending::{GATHERED_BYTES, hear_pongs, write_queue};
 pub(crate) use starts::HelloStarts;
 use tokio::{
@@ -81,6 +82,7 @@ pub struct Links {
     level: Rc<Cell<u32>>,
     /// This node's disk is nearly full.
     disk_is_low: Rc<Cell<bool>>,
+    disk_report: Rc<Cell<Option<DiskReport>>>,
     /// Another node's disk is, or no longer is.
     disks_changed: Rc<Notify>,
     starts: Rc<starts::Starts>,
@@ -101,6 +103,7 @@ struct Peer {
     level: Cell<Option<u32>>,
     /// Its disk is nearly full.
     disk_is_low: Cell<bool>,
+    disk_report: Cell<Option<DiskReport>>,
     /// Whether it has been there since its process was last known to have ended.
     was_there: Cell<bool>,
     /// It has dialled, or hung up: a good moment to dial it.
@@ -144,6 +147,7 @@ impl Links {
             founding,
             level: Rc::default(),
             disk_is_low: Rc::default(),
+            disk_report: Rc::default(),
             disks_changed: Rc::default(),
             starts: Rc::default(),
         }
@@ -198,6 +202,7 @@ impl Links {
             heard_on: Cell::default(),
             level: Cell::default(),
             disk_is_low: Cell::default(),
+            disk_report: Cell::default(),
             was_there: Cell::default(),
             moved: Notify::new(),
             dialling: RefCell::default(),
@@ -474,7 +479,7 @@ impl Links {
             if platform.chance(Chaos::LinkCut) {
                 return io::Error::new(io::ErrorKind::ConnectionAborted, "hung up by chance");
             }
-            self.send(to, &Frame::Ping { disk_is_low: self.disk_is_low.get() });
+            self.send(to, &self.ping_frame());
             platform.sleep(PING_INTERVAL).await;
         }
         io::Error::new(io::ErrorKind::TimedOut, "the peer is silent")
@@ -556,12 +561,8 @@ impl Links {
                     Frame::Page { group, place, contents, index } => {
                         driver.input(Input::Page { from, group, place, contents, index });
                     }
-                    Frame::Ping { disk_is_low } => {
-                        if let Some(peer) = self.peers.borrow().get(&from)
-                            && peer.disk_is_low.replace(disk_is_low) != disk_is_low
-                        {
-                            self.disks_changed.notify_one();
-                        }
+                    Frame::Ping { disk_is_low, report } => {
+                        self.note_ping(from, disk_is_low, report);
                         answer(Frame::Pong).await?;
                     }
                     Frame::Hello(_) | Frame::Pong | Frame::Removed | Frame::Operator { .. } => {

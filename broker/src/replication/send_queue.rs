@@ -99,7 +99,7 @@ mod tests {
 
     const GROUP: GroupId = GroupId(2);
     const OTHER: GroupId = GroupId(3);
-    const PING: Frame = Frame::Ping { disk_is_low: false };
+    const PING: Frame = Frame::Ping { disk_is_low: false, report: None };
 
     fn proposal(group: GroupId, bytes: usize) -> Frame {
         Frame::Propose { group, command: Bytes::from(vec![0; bytes]) }

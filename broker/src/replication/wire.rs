@@ -16,7 +16,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::{
     platform::{GroupId, LogIndex, NodeId, Term},
     replication::{
-        contacts::NodeHeartbeat, founding::Belongs, hibernation::HibernationMessage, link::HelloStarts,
+        contacts::NodeHeartbeat,
+        founding::Belongs,
+        hibernation::HibernationMessage,
+        link::{DiskReport, HelloStarts},
         membership::MemberChange,
     },
     storage::{DiskId, EntryKind, LogEntry, Members, PagePlace, Snapshot},
@@ -69,6 +72,9 @@ pub(crate) enum Frame {
         /// look.
         #[serde(skip)]
         disk_is_low: bool,
+        /// Follows the frame after a zero byte, unless the disk is nearly full. Older versions ignore it.
+        #[serde(skip)]
+        report: Option<DiskReport>,
     },
     Pong,
     Raft {
@@ -403,7 +409,10 @@ impl Frame {
             Self::Hello(hello) => {
                 bytes = postcard::to_extend(&(hello.level, hello.starts), bytes).expect("numbers always encode")
             }
-            Self::Ping { disk_is_low: true } => bytes.push(1),
+            Self::Ping { disk_is_low: true, .. } => bytes.push(1),
+            Self::Ping { report: Some(report), .. } => {
+                bytes = postcard::to_extend(&(0_u8, report), bytes).expect("numbers always encode")
+            }
             _ => {}
         }
         let payload = &bytes[HEADER_BYTES..];
@@ -453,7 +462,10 @@ impl Frame {
                 let (level, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
                 (hello.level, hello.starts) = (level, postcard::from_bytes(rest).unwrap_or_default());
             }
-            Self::Ping { disk_is_low } => *disk_is_low = rest == [1],
+            Self::Ping { disk_is_low, report } => {
+                *disk_is_low = rest == [1];
+                *report = rest.strip_prefix(&[0]).and_then(|rest| postcard::from_bytes(rest).ok());
+            }
             _ => {}
         }
         Ok(frame)
@@ -544,13 +556,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_ping_says_that_the_disk_is_nearly_full_where_the_first_builds_do_not_look() {
-        let [full, usual] = [true, false].map(|disk_is_low| Frame::Ping { disk_is_low });
-        for ping in [&full, &usual] {
+        let [full, usual] = [true, false].map(|disk_is_low| Frame::Ping { disk_is_low, report: None });
+        let report = Some(DiskReport { serial: 1, unreserved_bytes: 2, reservation_waits: true });
+        let reporting = Frame::Ping { disk_is_low: false, report };
+        for ping in [&full, &usual, &reporting] {
             let bytes = ping.encode();
             assert_eq!(Frame::read(&mut bytes.as_slice(), FRAME_BYTES_MAX, || {}).await.expect("intact"), *ping);
         }
         assert_eq!(full.encode()[HEADER_BYTES..], [1, 1]);
         assert_eq!(usual.encode()[HEADER_BYTES..], [1]);
+        assert_eq!(reporting.encode()[HEADER_BYTES..], [1, 0, 1, 2, 1], "older versions read no alarm in it");
     }
 
     #[tokio::test]

@@ -44,6 +44,8 @@ pub(crate) struct MemoryPlatform {
     pub(crate) observed: Rc<RefCell<Vec<Observation>>>,
     /// Bytes of messages in memory, as the node said last.
     pub(crate) held: Rc<Cell<u64>>,
+    /// The highest value that `held` has had.
+    pub(crate) held_max: Rc<Cell<u64>>,
     asked: Rc<RefCell<BTreeMap<Chaos, u64>>>,
 }
 
@@ -52,8 +54,8 @@ impl MemoryPlatform {
     #[expect(clippy::disallowed_methods, reason = "this is the clock that Platform::now stands for")]
     pub(crate) fn new(node: NodeId, world: World, disk: MemoryDisk) -> Self {
         let random = Rc::new(Cell::new(node.0));
-        let (tasks, observed, held, asked) = Default::default();
-        Self { node, world, disk, origin: Instant::now(), random, tasks, observed, held, asked }
+        let (tasks, observed, held, held_max, asked) = Default::default();
+        Self { node, world, disk, origin: Instant::now(), random, tasks, observed, held, held_max, asked }
     }
 
     /// How often this process has passed the chaos point.
@@ -138,6 +140,7 @@ impl Platform for MemoryPlatform {
 
     fn holds(&self, bytes: u64) {
         self.held.set(bytes);
+        self.held_max.update(|max| max.max(bytes));
     }
 
     fn observe(&self, observation: Observation) {
@@ -172,7 +175,7 @@ pub(crate) struct MemoryDisk {
     files: Rc<RefCell<BTreeMap<String, Contents>>>,
     stall: Rc<Stall>,
     /// The free space that the disk reports, in bytes.
-    free: Option<u64>,
+    free: Rc<Cell<Option<u64>>>,
 }
 
 /// Whether syncs wait, and how they learn that they need not any more.
@@ -183,9 +186,13 @@ struct Stall {
 }
 
 impl MemoryDisk {
-    /// A disk that always reports `bytes` of free space.
+    /// A disk that reports `bytes` of free space, whatever is written to it.
     pub(crate) fn with_free(bytes: u64) -> Self {
-        Self { free: Some(bytes), ..Self::default() }
+        Self { free: Rc::new(Cell::new(Some(bytes))), ..Self::default() }
+    }
+
+    pub(crate) fn set_free(&self, bytes: u64) {
+        self.free.set(Some(bytes));
     }
 
     /// From now on no sync ends.
@@ -204,7 +211,7 @@ impl Disk for MemoryDisk {
     type File = MemoryFile;
 
     async fn free(&self) -> io::Result<Option<u64>> {
-        Ok(self.free)
+        Ok(self.free.get())
     }
 
     async fn open(&self, name: &str, mode: OpenMode) -> io::Result<MemoryFile> {

@@ -1,17 +1,59 @@
 //! What nodes say to each other of their disks, with the pings that they send anyway.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
 use super::Links;
 use crate::{platform::NodeId, replication::wire::Frame};
 
+/// The result of one measurement of a disk that is not nearly full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DiskReport {
+    /// Counts the measurements. Pings repeat the last report, and a repetition grants no new space.
+    pub(crate) serial: u64,
+    /// Bytes of messages that the node can still store; `u64::MAX` if it has no limit.
+    pub(crate) unreserved_bytes: u64,
+    /// A publish on the node waits for disk space.
+    pub(crate) reservation_waits: bool,
+}
+
 impl Links {
-    /// Lets the others know whether this node's disk is nearly full.
-    pub(crate) fn say_disk_is_low(&self, low: bool) {
-        if self.disk_is_low.replace(low) != low {
+    /// Sends the result of a disk measurement to all peers. A node without a limit normally sends nothing.
+    pub(crate) fn report_disk(&self, low: bool, unreserved_bytes: u64, reservation_waits: bool) {
+        let last = self.disk_report.get();
+        let is_relevant = |report: &DiskReport| report.unreserved_bytes != u64::MAX || report.reservation_waits;
+        let report = DiskReport { serial: last.map_or(0, |last| last.serial + 1), unreserved_bytes, reservation_waits };
+        let is_news = is_relevant(&report) || last.as_ref().is_some_and(is_relevant);
+        if is_news {
+            self.disk_report.set(Some(report));
+        }
+        if self.disk_is_low.replace(low) != low || is_news && !low {
             let peers: Vec<NodeId> = self.peers.borrow().keys().copied().collect();
             for peer in peers {
-                self.send(peer, &Frame::Ping { disk_is_low: low });
+                self.send(peer, &self.ping_frame());
             }
         }
+    }
+
+    pub(super) fn ping_frame(&self) -> Frame {
+        Frame::Ping { disk_is_low: self.disk_is_low.get(), report: self.disk_report.get() }
+    }
+
+    /// Records the contents of a ping.
+    pub(super) fn note_ping(&self, from: NodeId, low: bool, report: Option<DiskReport>) {
+        if let Some(peer) = self.peers.borrow().get(&from)
+            && (peer.disk_is_low.replace(low), peer.disk_report.replace(report)) != (low, report)
+        {
+            self.disks_changed.notify_one();
+        }
+    }
+
+    /// The last report of each connected peer. Older versions and peers with a nearly full disk have none.
+    pub(crate) fn disk_reports(&self) -> BTreeMap<NodeId, DiskReport> {
+        let peers = self.peers.borrow();
+        let connected = peers.iter().filter(|(_, peer)| peer.heard_on.get() > 0);
+        connected.filter_map(|(node, peer)| Some((*node, peer.disk_report.get()?))).collect()
     }
 
     /// The nodes that are there and have said so of theirs.
@@ -21,7 +63,7 @@ impl Links {
         low.map(|(node, _)| *node).collect()
     }
 
-    /// Waits until that may have changed.
+    /// Waits until a peer has sent a new alarm state or a new report.
     pub(crate) async fn disks_changed(&self) {
         self.disks_changed.notified().await;
     }

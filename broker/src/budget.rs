@@ -1,0 +1,174 @@
+//! Limits on memory that several tasks share.
+//!
+//! A budget only counts. Its user decides whether to wait or to refuse when the limit is exceeded. A connection can
+//! have a budget of its own within one of the node.
+
+use std::{cell::Cell, rc::Rc};
+
+use tokio::sync::Notify;
+
+/// Bytes that a nested budget may use even when its parent is exceeded, so that small messages keep flowing.
+pub(crate) const GUARANTEED_BYTES: u64 = 256 << 10;
+
+/// A count of bytes in use, with a limit.
+#[derive(Debug)]
+pub(crate) struct Budget {
+    used: Cell<u64>,
+    limit: Cell<u64>,
+    /// Every charge also counts against this budget.
+    parent: Option<Rc<Budget>>,
+    /// Tasks that wait for `released`. Without any, a release costs no notification.
+    waiters: Cell<usize>,
+    /// Nested budgets that wait for this one while they use nothing themselves.
+    starved: Cell<usize>,
+    released: Notify,
+}
+
+impl Budget {
+    pub(crate) fn new(limit: u64) -> Rc<Self> {
+        Self::with_parent(limit, None)
+    }
+
+    /// A budget whose charges also count against this one.
+    pub(crate) fn nested(self: &Rc<Self>, limit: u64) -> Rc<Self> {
+        Self::with_parent(limit, Some(Rc::clone(self)))
+    }
+
+    fn with_parent(limit: u64, parent: Option<Rc<Self>>) -> Rc<Self> {
+        let (used, waiters, starved) = Default::default();
+        Rc::new(Self { used, limit: Cell::new(limit), parent, waiters, starved, released: Notify::new() })
+    }
+
+    /// Counts `bytes` until the result is dropped, even beyond the limit.
+    pub(crate) fn charge(self: &Rc<Self>, bytes: usize) -> Charge {
+        let mut charge = Charge { budget: Rc::clone(self), bytes: 0 };
+        charge.resize(bytes);
+        charge
+    }
+
+    pub(crate) fn used(&self) -> u64 {
+        self.used.get()
+    }
+
+    pub(crate) fn limit(&self) -> u64 {
+        self.limit.get()
+    }
+
+    /// Sets the limit of a budget that is not in use yet.
+    pub(crate) fn set_limit(&self, limit: u64) {
+        self.limit.set(limit);
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.used() > self.limit()
+    }
+
+    /// Waits until the limit is no longer exceeded. Cancel-safe.
+    pub(crate) async fn room(&self) {
+        while self.is_exceeded() {
+            self.release().await;
+        }
+    }
+
+    /// Whether `bytes` more may be used: this budget is not exceeded, and either its parent is not exceeded or the
+    /// bytes fit into [`GUARANTEED_BYTES`].
+    pub(crate) fn admits(&self, bytes: usize) -> bool {
+        let is_guaranteed = self.used() + bytes as u64 <= GUARANTEED_BYTES;
+        !self.is_exceeded() && (is_guaranteed || !self.parent.as_ref().is_some_and(|parent| parent.is_exceeded()))
+    }
+
+    /// Waits until [`Self::admits`] is true. Cancel-safe.
+    pub(crate) async fn admission(&self, bytes: usize) {
+        while !self.admits(bytes) {
+            let Some(parent) = self.parent.as_ref().filter(|_| !self.is_exceeded()) else {
+                self.release().await;
+                continue;
+            };
+            let _starved = (self.used() == 0).then(|| Counted::new(&parent.starved));
+            tokio::select! {
+                biased;
+                () = parent.release() => {}
+                () = self.release() => {}
+            }
+        }
+    }
+
+    /// Whether another budget within the same parent waits, although it uses nothing.
+    pub(crate) fn starves_others(&self) -> bool {
+        self.parent.as_ref().is_some_and(|parent| parent.starved.get() > 0)
+    }
+
+    /// Waits for the next release that leaves the budget within its limit.
+    async fn release(&self) {
+        let _waiter = Counted::new(&self.waiters);
+        self.released.notified().await;
+    }
+
+    fn change(&self, before: u64, after: u64) {
+        self.used.set(self.used() + after - before);
+        if after < before && self.waiters.get() > 0 && !self.is_exceeded() {
+            self.released.notify_waiters();
+        }
+        if let Some(parent) = &self.parent {
+            parent.change(before, after);
+        }
+    }
+}
+
+/// Bytes that count against a [`Budget`] until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    budget: Rc<Budget>,
+    bytes: u64,
+}
+
+impl Charge {
+    pub(crate) fn resize(&mut self, bytes: usize) {
+        self.budget.change(std::mem::replace(&mut self.bytes, bytes as u64), bytes as u64);
+    }
+}
+
+impl PartialEq for Charge {
+    fn eq(&self, other: &Self) -> bool {
+        Rc::ptr_eq(&self.budget, &other.budget) && self.bytes == other.bytes
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.resize(0);
+    }
+}
+
+/// Adds one to a counter until it is dropped.
+struct Counted<'a>(&'a Cell<usize>);
+
+impl<'a> Counted<'a> {
+    fn new(counter: &'a Cell<usize>) -> Self {
+        counter.update(|count| count + 1);
+        Self(counter)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.update(|count| count - 1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    #[test]
+    fn an_exceeded_parent_leaves_each_nested_budget_its_guaranteed_bytes() {
+        let node = Budget::new(MIB as u64);
+        let (first, second) = (node.nested(4 * MIB as u64), node.nested(4 * MIB as u64));
+        let charge = first.charge(2 * MIB);
+        assert!(!first.admits(1) && !second.admits(MIB) && second.admits(GUARANTEED_BYTES as usize));
+        drop(charge);
+        assert!(node.used() == 0 && second.admits(10 * MIB));
+    }
+}
