@@ -1,7 +1,7 @@
 //! Limits on memory that several tasks share.
 //!
 //! A budget only counts. Its user decides whether to wait or to refuse when the limit is exceeded. A connection can
-//! have a budget of its own within one of the node.
+//! have a budget that is nested in a node-wide budget.
 
 use std::{cell::Cell, rc::Rc};
 

@@ -27,6 +27,7 @@ mod pending;
 mod policies;
 mod private;
 mod replicas;
+mod reservations;
 mod room;
 mod status;
 mod tamper;

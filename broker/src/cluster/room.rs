@@ -6,17 +6,17 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, BinaryHeap},
+    collections::BinaryHeap,
     rc::Rc,
     time::Duration,
 };
 
 use tokio::sync::Notify;
 
-use super::{Cluster, Inner, fanout::Fanouts};
+use super::{Cluster, Inner, fanout::Fanouts, reservations::Reservations};
 use crate::{
     budget::Budget,
-    platform::{Chaos, Disk, GroupId, NodeId, Platform, Sabotage},
+    platform::{Chaos, Disk, GroupId, Platform, Sabotage},
     queue::QueueState,
     storage::Pages,
 };
@@ -71,14 +71,7 @@ pub(super) struct Room {
     came: Cell<u64>,
     may_come: Cell<u64>,
     due: Notify,
-    /// Bytes of messages that were reserved since this process started.
-    reserved: Cell<u64>,
-    /// The value that `reserved` may reach according to the last measurement of this node's disk.
-    own_limit: Cell<u64>,
-    /// For each connected peer that reports its disk: the serial number of its last report, and the resulting limit.
-    peer_limits: RefCell<BTreeMap<NodeId, (u64, u64)>>,
-    /// A publish waits for the next measurement, because its copies did not fit.
-    reservation_waits: Cell<bool>,
+    reservations: RefCell<Reservations>,
     pub(super) fanouts: Fanouts,
     /// The contents of deliveries that wait for their channel.
     pub(super) queued_deliveries: Rc<Budget>,
@@ -95,10 +88,7 @@ impl Default for Room {
             came: Cell::new(0),
             may_come: Cell::new(u64::MAX),
             due: Notify::new(),
-            reserved: Cell::new(0),
-            own_limit: Cell::new(u64::MAX),
-            peer_limits: RefCell::default(),
-            reservation_waits: Cell::new(false),
+            reservations: RefCell::default(),
             fanouts: Fanouts::default(),
             queued_deliveries: Budget::new(u64::MAX),
         }
@@ -228,16 +218,10 @@ impl<P: Platform> Cluster<P> {
     }
 
     /// Reserves space on the disks of all nodes for `bytes` of messages, which must be submitted at once. False if they
-    /// do not fit above the limit of one of them.
+    /// have to wait: see [`super::reservations`].
     pub(crate) fn try_reserve_disk(&self, bytes: u64) -> bool {
-        let room = &self.inner.room;
-        let limit = room.peer_limits.borrow().values().map(|(_, limit)| *limit).fold(room.own_limit.get(), u64::min);
-        let fits = bytes <= limit.saturating_sub(room.reserved.get());
-        match fits {
-            true => room.reserved.update(|reserved| reserved + bytes),
-            false => room.reservation_waits.set(true),
-        }
-        fits
+        let Inner { room, session, platform, .. } = &*self.inner;
+        room.reservations.borrow_mut().try_reserve(session.node, bytes, platform.now())
     }
 
     /// Whether a dead letter or delayed message of `bytes` may be copied to `targets` now. The first copy replaces the
@@ -255,6 +239,8 @@ impl<P: Platform> Cluster<P> {
         while self.inner.room.others_are_low.get() || !self.try_reserve_disk(bytes) {
             self.inner.applied.notified().await;
         }
+        // Reports the reservation to the peers.
+        self.inner.room.due.notify_one();
     }
 
     /// Waits until it is short of nothing. Cancel-safe.
@@ -287,13 +273,10 @@ impl<P: Platform> Cluster<P> {
                         () = inner.links.disks_changed() => inner.look_after_others(),
                     }
                 }
-                // Logs may still hold consumed messages, in the space that a publisher on any node waits for.
-                let reservation_waits = inner.room.reservation_waits.get()
-                    || inner.links.disk_reports().values().any(|report| report.reservation_waits);
                 inner.look_after_disk(disk_min).await;
                 inner.look_after_others();
                 inner.wasteful().into_iter().for_each(|group| inner.driver.snapshot(group));
-                if inner.room.disk_is_low.get() || reservation_waits {
+                if inner.room.disk_is_low.get() || inner.lacks_disk_space() {
                     inner.driver.make_room();
                 }
             }
@@ -330,13 +313,10 @@ impl<P: Platform> Inner<P> {
         // the alarm is raised.
         let margin = pages.file_bytes() / LOOKS_IN_A_FILE;
         let is_unlimited = disk_min == 0 || free == u64::MAX || self.platform.sabotaged(Sabotage::DiskSeenLate);
-        let unreserved =
-            if is_unlimited { u64::MAX } else { (spare / 2 + margin).saturating_sub(self.submitted_bytes()) };
-        self.room.own_limit.set(self.room.reserved.get().saturating_add(unreserved));
-        let reservation_waits = self.room.reservation_waits.replace(false);
-        if reservation_waits {
-            self.applied.notify_waiters();
-        }
+        let storable = if is_unlimited { u64::MAX } else { spare / 2 + margin };
+        let (submitted, now) = (self.submitted_bytes(), self.platform.now());
+        let report = self.room.reservations.borrow_mut().measured(storable, submitted, disk_min, now);
+        self.retry_reservations();
         self.room.came.set(0);
         self.room.may_come.set(if free == u64::MAX {
             free
@@ -346,8 +326,8 @@ impl<P: Platform> Inner<P> {
         let kept = disk_min / KEPT_PART;
         // Only if publishers wait does a snapshot that had no room here become smaller.
         let low = spare == 0 && disk_min > 0 || room.wanted_bytes() > 0;
-        self.links.report_disk(low, unreserved, reservation_waits);
-        room.measured((disk_min > 0).then(|| unused.saturating_sub(kept)), low);
+        self.links.report_disk(low, report);
+        room.measured((disk_min > 0).then(|| unused.saturating_sub(kept)), low || self.lacks_disk_space());
         if self.room.disk_is_low.replace(low) != low {
             match low {
                 true => tracing::warn!(
@@ -366,25 +346,21 @@ impl<P: Platform> Inner<P> {
         self.queues.borrow().active().map(|(_, queue)| queue.pending.bytes() as u64).sum()
     }
 
-    /// Derives a reservation limit from each new disk report of a peer.
-    fn update_peer_limits(&self) {
-        let (room, reports) = (&self.room, self.links.disk_reports());
-        let mut limits = room.peer_limits.borrow_mut();
-        limits.retain(|node, _| reports.contains_key(node));
-        for (node, report) in reports {
-            if limits.get(&node).is_none_or(|(serial, _)| *serial != report.serial) {
-                let unreserved = report.unreserved_bytes.saturating_sub(self.submitted_bytes());
-                limits.insert(node, (report.serial, room.reserved.get().saturating_add(unreserved)));
-            }
-        }
-        if room.reservation_waits.get() {
+    /// Whether a message on any node waits for disk space. Logs and spare files then give back all that they can.
+    fn lacks_disk_space(&self) -> bool {
+        self.room.reservations.borrow().any_lacks_space(self.platform.now())
+    }
+
+    fn retry_reservations(&self) {
+        if self.room.reservations.borrow_mut().take_failed() {
             self.applied.notify_waiters();
         }
     }
 
     /// Updates the alarm and the reservation limits from the peers' pings.
     fn look_after_others(&self) {
-        self.update_peer_limits();
+        self.room.reservations.borrow_mut().update_peers(self.links.disk_reports(), self.submitted_bytes());
+        self.retry_reservations();
         let low = self.links.nodes_with_low_disks();
         if self.room.others_are_low.replace(!low.is_empty()) == low.is_empty() {
             match low.first() {

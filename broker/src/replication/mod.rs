@@ -45,6 +45,7 @@ pub use error::DriverError;
 pub use host::{Compaction, Host, OpenGroup, Recovered, ReplicationConfig};
 pub use inputs::{DriverHandle, DriverInputs, GroupStatus, LogError};
 pub(crate) use large::to_commit;
+pub(crate) use link::DiskReport;
 pub use link::Links;
 pub use membership::{MemberChange, Refusal};
 pub(crate) use operate::heard_lately;

@@ -557,7 +557,8 @@ mod tests {
     #[tokio::test]
     async fn a_ping_says_that_the_disk_is_nearly_full_where_the_first_builds_do_not_look() {
         let [full, usual] = [true, false].map(|disk_is_low| Frame::Ping { disk_is_low, report: None });
-        let report = Some(DiskReport { serial: 1, unreserved_bytes: 2, reservation_waits: true });
+        let report =
+            Some(DiskReport { serial: 1, free_bytes: 2, submitted_bytes: 3, claimed_bytes: 4, lacks_space: true });
         let reporting = Frame::Ping { disk_is_low: false, report };
         for ping in [&full, &usual, &reporting] {
             let bytes = ping.encode();
@@ -565,7 +566,7 @@ mod tests {
         }
         assert_eq!(full.encode()[HEADER_BYTES..], [1, 1]);
         assert_eq!(usual.encode()[HEADER_BYTES..], [1]);
-        assert_eq!(reporting.encode()[HEADER_BYTES..], [1, 0, 1, 2, 1], "older versions read no alarm in it");
+        assert_eq!(reporting.encode()[HEADER_BYTES..], [1, 0, 1, 2, 3, 4, 1], "older versions read no alarm in it");
     }
 
     #[tokio::test]

@@ -13,22 +13,20 @@ pub(crate) struct DiskReport {
     /// Counts the measurements. Pings repeat the last report, and a repetition grants no new space.
     pub(crate) serial: u64,
     /// Bytes of messages that the node can still store; `u64::MAX` if it has no limit.
-    pub(crate) unreserved_bytes: u64,
-    /// A publish on the node waits for disk space.
-    pub(crate) reservation_waits: bool,
+    pub(crate) free_bytes: u64,
+    /// Bytes that the node has submitted and not yet applied.
+    pub(crate) submitted_bytes: u64,
+    /// Bytes that the node is about to reserve.
+    pub(crate) claimed_bytes: u64,
+    /// A message on the node waits because its copies do not fit.
+    pub(crate) lacks_space: bool,
 }
 
 impl Links {
-    /// Sends the result of a disk measurement to all peers. A node without a limit normally sends nothing.
-    pub(crate) fn report_disk(&self, low: bool, unreserved_bytes: u64, reservation_waits: bool) {
-        let last = self.disk_report.get();
-        let is_relevant = |report: &DiskReport| report.unreserved_bytes != u64::MAX || report.reservation_waits;
-        let report = DiskReport { serial: last.map_or(0, |last| last.serial + 1), unreserved_bytes, reservation_waits };
-        let is_news = is_relevant(&report) || last.as_ref().is_some_and(is_relevant);
-        if is_news {
-            self.disk_report.set(Some(report));
-        }
-        if self.disk_is_low.replace(low) != low || is_news && !low {
+    /// Sends the result of a disk measurement to all peers, if it has a report or changes the alarm.
+    pub(crate) fn report_disk(&self, low: bool, report: Option<DiskReport>) {
+        let report = report.filter(|_| !low);
+        if (self.disk_is_low.replace(low), self.disk_report.replace(report)) != (low, report) {
             let peers: Vec<NodeId> = self.peers.borrow().keys().copied().collect();
             for peer in peers {
                 self.send(peer, &self.ping_frame());

@@ -1,4 +1,4 @@
-//! Memory and disk limits: what clients send, what they do not read, and the copies of a fanout.
+//! Memory and disk limits: buffered requests, unread deliveries, and the copies of a fanout.
 
 use super::*;
 
