@@ -1,17 +1,57 @@
 //! What nodes say to each other of their disks, with the pings that they send anyway.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
 use super::Links;
 use crate::{platform::NodeId, replication::wire::Frame};
 
+/// The result of one measurement of a disk that is not nearly full.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DiskReport {
+    /// Counts the measurements. Pings repeat the last report, and a repetition grants no new space.
+    pub(crate) serial: u64,
+    /// Bytes of messages that the node can still store; `u64::MAX` if it has no limit.
+    pub(crate) free_bytes: u64,
+    /// Bytes that the node has submitted and not yet applied.
+    pub(crate) submitted_bytes: u64,
+    /// Bytes that the node is about to reserve.
+    pub(crate) claimed_bytes: u64,
+    /// A message on the node waits because its copies do not fit.
+    pub(crate) lacks_space: bool,
+}
+
 impl Links {
-    /// Lets the others know whether this node's disk is nearly full.
-    pub(crate) fn say_disk_is_low(&self, low: bool) {
-        if self.disk_is_low.replace(low) != low {
+    /// Sends the result of a disk measurement to all peers, if it has a report or changes the alarm.
+    pub(crate) fn report_disk(&self, low: bool, report: Option<DiskReport>) {
+        let report = report.filter(|_| !low);
+        if (self.disk_is_low.replace(low), self.disk_report.replace(report)) != (low, report) {
             let peers: Vec<NodeId> = self.peers.borrow().keys().copied().collect();
             for peer in peers {
-                self.send(peer, &Frame::Ping { disk_is_low: low });
+                self.send(peer, &self.ping_frame());
             }
         }
+    }
+
+    pub(super) fn ping_frame(&self) -> Frame {
+        Frame::Ping { disk_is_low: self.disk_is_low.get(), report: self.disk_report.get() }
+    }
+
+    /// Records the contents of a ping.
+    pub(super) fn note_ping(&self, from: NodeId, low: bool, report: Option<DiskReport>) {
+        if let Some(peer) = self.peers.borrow().get(&from)
+            && (peer.disk_is_low.replace(low), peer.disk_report.replace(report)) != (low, report)
+        {
+            self.disks_changed.notify_one();
+        }
+    }
+
+    /// The last report of each connected peer. Older versions and peers with a nearly full disk have none.
+    pub(crate) fn disk_reports(&self) -> BTreeMap<NodeId, DiskReport> {
+        let peers = self.peers.borrow();
+        let connected = peers.iter().filter(|(_, peer)| peer.heard_on.get() > 0);
+        connected.filter_map(|(node, peer)| Some((*node, peer.disk_report.get()?))).collect()
     }
 
     /// The nodes that are there and have said so of theirs.
@@ -21,7 +61,7 @@ impl Links {
         low.map(|(node, _)| *node).collect()
     }
 
-    /// Waits until that may have changed.
+    /// Waits until a peer has sent a new alarm state or a new report.
     pub(crate) async fn disks_changed(&self) {
         self.disks_changed.notified().await;
     }
