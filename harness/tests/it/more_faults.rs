@@ -274,18 +274,20 @@ fn exits(output: &RunOutput, node: u64) -> bool {
 #[test]
 fn a_node_that_has_lost_a_log_segment_does_not_start_again() {
     let kill = r#"{ at = "2s", kill = { node = "n3" }, for = "500ms" }"#;
-    let output = Play::of(&format!(r#"{{ at = "1s", lose-file = {{ node = "n3", prefix = "wal-" }} }}, {kill}"#)).run();
+    let output =
+        Play::of(format!(r#"{{ at = "1s", lose-file = {{ node = "n3", prefix = "wal-" }} }}, {kill}"#).leak()).run();
     assert_eq!(output.record.faults[0].effect, "deleted 1 file; n3 lost wal-0000000001");
     assert!(exits(&output, 3));
     passed(&output);
-    let output = Play::of(&format!(r#"{{ at = "1s", lose-file = {{ node = "n3", prefix = "x" }} }}, {kill}"#)).run();
+    let output =
+        Play::of(format!(r#"{{ at = "1s", lose-file = {{ node = "n3", prefix = "x" }} }}, {kill}"#).leak()).run();
     assert!(!output.record.faults[0].bit && !exits(&output, 3));
 }
 
 #[test]
 fn a_node_that_is_restored_from_a_backup_stops() {
     let restore = r#"{ at = "2s", restore = { node = "n3" }, for = "500ms" }"#;
-    let output = Play::of(&format!(r#"{{ at = "1s", back-up = {{ node = "n3" }} }}, {restore}"#)).run();
+    let output = Play::of(format!(r#"{{ at = "1s", back-up = {{ node = "n3" }} }}, {restore}"#).leak()).run();
     assert!(output.record.faults[1].effect.contains("restored "), "{:?}", output.record.faults);
     assert!(exits(&output, 3));
     passed(&output);
