@@ -29,6 +29,9 @@ pub(crate) const WIDER_POLICIES: u8 = 9;
 /// The first one where the folder has a manifest.
 pub(crate) const MANIFEST: u8 = 10;
 
+/// The first one where the metadata may have default queue types, or an operator policy with `overflow`.
+pub(crate) const DEFAULT_QUEUE_TYPE: u8 = MANIFEST;
+
 /// The first one that only later programs know.
 pub(crate) const UNKNOWN: u8 = MANIFEST + 1;
 
@@ -38,6 +41,7 @@ const MARK: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x0f];
 /// That of metadata with users or policies of this [`level`].
 pub(crate) fn of_metadata(level: u32) -> u8 {
     match level {
+        level::DEFAULT_QUEUE_TYPE.. => DEFAULT_QUEUE_TYPE,
         level::WIDER_POLICIES.. => WIDER_POLICIES,
         level::ARGON2.. => ARGON2,
         _ => RULED,

@@ -33,5 +33,11 @@ pub(crate) const WIDER_POLICIES: u32 = 5;
 /// Nodes exchange node heartbeats, and idle Raft groups hibernate. Nothing of this is stored.
 pub(crate) const HIBERNATION: u32 = 6;
 
+/// A virtual host can have a default queue type.
+pub(crate) const DEFAULT_QUEUE_TYPE: u32 = HIBERNATION;
+
+/// An operator policy can set `overflow`: older nodes would give it the lowest precedence.
+pub(crate) const OPERATOR_OVERFLOW: u32 = HIBERNATION;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
 pub(crate) const OWN: u32 = HIBERNATION;

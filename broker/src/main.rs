@@ -23,6 +23,7 @@ use warren::{
         real::{Identity, Secret, build, memory},
     },
     process,
+    routing::ROOT,
     text::{NotText, decode},
 };
 
@@ -276,14 +277,16 @@ fn read_text(what: &str, file: &Path) -> Result<String, String> {
     decode(read(what, file)?).map_err(refused)
 }
 
-/// A file of definitions, and the entries that were skipped.
-fn read_definitions(file: &Path, skip_unsupported: bool) -> Result<(Definitions, Vec<String>), String> {
+/// The file of `--definitions`. Skipped entries are logged.
+fn read_definitions(file: &Path, skip_unsupported: bool) -> Result<Definitions, String> {
     let text = read_text("definitions", file)?;
     let read = match skip_unsupported {
-        true => Definitions::read_supported(text.as_bytes()),
-        false => Definitions::read(text.as_bytes()).map(|definitions| (definitions, Vec::new())),
+        true => Definitions::read_supported(text.as_bytes(), ROOT),
+        false => Definitions::read(text.as_bytes()),
     };
-    read.map_err(|error| format!("{}: {error}", file.display()))
+    let definitions = read.map_err(|error| format!("{}: {error}", file.display()))?;
+    definitions.skipped().iter().for_each(|line| tracing::warn!("definitions: skipped {line}"));
+    Ok(definitions)
 }
 
 /// Runs the node until it fails or is asked to stop.
@@ -294,8 +297,7 @@ fn serve(arguments: Serve) -> Result<(), String> {
             users(&read_text("users", file)?).map_err(|error| format!("{}: {error}", file.display()))?;
     }
     if let Some(file) = &arguments.definitions {
-        let (definitions, skipped) = read_definitions(file, arguments.skip_unsupported)?;
-        skipped.iter().for_each(|entry| tracing::warn!("{}: skipped {entry}", file.display()));
+        let definitions = read_definitions(file, arguments.skip_unsupported)?;
         if arguments.users.is_none() && definitions.has_users() {
             // As in RabbitMQ: whoever brings users does not want one whose password everybody knows.
             config.clients.users.clear();
@@ -358,6 +360,9 @@ fn configure(arguments: &Serve) -> Result<Config, String> {
     }
     if !peers.contains_key(&node) {
         return Err(format!("--peers does not name this node: add {node}=HOST:PORT, or say --node"));
+    }
+    if let Some(name) = arguments.vhosts.iter().find(|name| name.contains('\0') || name.len() > usize::from(u8::MAX)) {
+        return Err(format!("--vhost {name:?}: a name has at most 255 bytes, and no zero byte"));
     }
     let mut config = Config::new(node, arguments.listen.clone(), peers);
     config.clients.vhosts = arguments.vhosts.iter().cloned().collect();
@@ -476,6 +481,13 @@ mod tests {
         for (wrong, line) in [("a:b\nc", "line 2"), (":b", "line 1"), ("a:b\na:c", "line 2"), ("", "no users")] {
             assert!(users(wrong).expect_err(wrong).contains(line));
         }
+    }
+
+    #[test]
+    fn a_vhost_name_with_a_zero_byte_is_refused() {
+        let cli = Cli::try_parse_from(["warren", "serve", "--vhost", "bank\0pay"]).expect("valid options");
+        let Verb::Serve(arguments) = cli.verb else { panic!("the verb is serve") };
+        assert!(configure(&arguments).is_err_and(|error| error.contains("zero byte")));
     }
 
     #[test]

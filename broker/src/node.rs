@@ -22,7 +22,7 @@ use crate::{
     storage::{self, DiskId, Members, PAGE_FILE_BYTES, Pages, StorageError, Wal, WalConfig},
 };
 
-pub use crate::management::Definitions;
+pub use crate::management::{Definitions, Inventory};
 
 /// Everything that a node must be told.
 #[derive(Clone, Debug)]
@@ -207,7 +207,7 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     desk.offer(operators_api(&management));
     let http = async {
         let Some(Http { address, required, secure }) = config.http else { return std::future::pending().await };
-        match management.serve(&address, secure).await {
+        match Rc::clone(&management).serve(&address, secure).await {
             Err(error) if !required => {
                 tracing::warn!(
                     "no console and no HTTP API: cannot listen on {address} ({error}); --http names another place"
@@ -227,16 +227,15 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     let clients = async {
         caught_up.await;
         server.add_vhosts().await;
-        if let Some(definitions) = &config.definitions {
-            match definitions.apply(&cluster, true).await {
-                Ok(()) => tracing::info!("the cluster has what this node's definitions name"),
-                // What is there counts: others may rely on it.
-                Err(refusal) => {
-                    tracing::warn!("the cluster has something else than this node's definitions say: {refusal}");
-                }
-            }
+        let remaining = match config.definitions {
+            Some(definitions) => management.import_at_start(definitions).await,
+            None => Vec::new(),
+        };
+        tokio::select! {
+            biased;
+            end = amqp::listen(&server, &addresses) => end,
+            never = management.finish_import(remaining) => match never {},
         }
-        amqp::listen(&server, &addresses).await
     };
     let stopped = async {
         let why = stop.await;

@@ -41,7 +41,7 @@ impl<P: Platform> Cluster<P> {
 
     /// # Errors
     /// If a member would not understand the operation.
-    pub(super) fn check_level(&self, operation: &MetaOperation) -> Result<(), Refusal> {
+    pub(crate) fn check_level(&self, operation: &MetaOperation) -> Result<(), Refusal> {
         // Older nodes are not let in any more.
         if operation.level() <= self.inner.links.required() {
             return Ok(());

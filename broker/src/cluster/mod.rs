@@ -25,6 +25,7 @@ mod numbers;
 mod pending;
 mod policies;
 mod private;
+mod progress;
 mod replicas;
 mod room;
 mod status;

@@ -66,6 +66,11 @@ impl<T: Clone> Pending<T> {
         self.bytes
     }
 
+    /// The sequence of the oldest operation that is not applied.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        (!self.operations.is_empty()).then_some(self.first)
+    }
+
     /// Whether the operation of that number was applied.
     pub(super) fn has_applied(&self, sequence: u64) -> bool {
         self.first > sequence

@@ -39,21 +39,32 @@ impl Api<'_> {
     /// # Errors
     /// In the cluster's words.
     pub(super) async fn call(&self, method: &str, path: &str, body: Option<&Json>) -> Result<Json, String> {
+        let (status, answer) = self.request(method, path, body).await?;
+        match status {
+            200..300 => Ok(answer),
+            404 => Err(format!("there is no '{}'", printable(&last(path)))),
+            _ => Err(reason(status, &answer)),
+        }
+    }
+
+    /// The status and the body of the answer.
+    ///
+    /// # Errors
+    /// If no node answers.
+    pub(super) async fn request(&self, method: &str, path: &str, body: Option<&Json>) -> Result<(u16, Json), String> {
         let body = body.map_or_else(Vec::new, |body| body.to_string().into_bytes());
         let request = Request::Api { method: method.to_owned(), path: path.to_owned(), body };
         match operator::ask(self.asker, self.cluster, &request, self.within).await {
-            Ok(Reply::Api(status, body)) => {
-                let answer: Json = serde_json::from_slice(&body).unwrap_or_default();
-                match status {
-                    200..300 => Ok(answer),
-                    404 => Err(format!("there is no '{}'", printable(&last(path)))),
-                    _ => Err(answer["reason"].as_str().map_or_else(|| format!("status {status}"), str::to_owned)),
-                }
-            }
+            Ok(Reply::Api(status, body)) => Ok((status, serde_json::from_slice(&body).unwrap_or_default())),
             Ok(other) => Err(format!("the cluster answers out of turn: {other:?}")),
             Err(error) => Err(error.to_string()),
         }
     }
+}
+
+/// The reason that an error answer gives.
+pub(super) fn reason(status: u16, answer: &Json) -> String {
+    answer["reason"].as_str().map_or_else(|| format!("status {status}"), str::to_owned)
 }
 
 /// What a path is about.

@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 
 use super::{
     api::{Api, encoded, path},
-    pieces::pieces,
+    import::import,
     status::{attention, members, nodes},
     table::{Form, listed, only, unknown},
 };
@@ -21,7 +21,7 @@ pub(super) enum Daily {
     /// Show whether anything needs a person, and how each node is.
     #[command(aliases = ["cluster-status", "cluster_status"])]
     Status,
-    /// The same for scripts: says what is wrong, and exits with 1 if something is.
+    /// Check that every node and queue can serve clients. Lists the problems, and exits with 1 if there are any.
     #[command(aliases = ["alarms", "check-alarms", "check-local-alarms", "node-health-check"])]
     Check,
     /// See whether the cluster answers.
@@ -111,7 +111,12 @@ pub(super) enum Daily {
     /// Delete a policy of --vhost.
     ClearPolicy { name: String },
     /// Add a virtual host.
-    AddVhost { name: String },
+    AddVhost {
+        name: String,
+        /// The type of durable queues that are declared without x-queue-type. Also changes an existing virtual host.
+        #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum"])]
+        default_queue_type: Option<String>,
+    },
     /// Delete a virtual host with all that it has.
     DeleteVhost { name: String },
     /// End a client's connection, by its name in `list-connections`. Most clients connect again.
@@ -124,7 +129,8 @@ pub(super) enum Daily {
         /// Standard output if it is left out, or `-`.
         file: Option<PathBuf>,
     },
-    /// Add what a file of such definitions has. Queues and exchanges that are there already stay as they are.
+    /// Import a definitions file. Existing queues and exchanges stay unchanged. Entries that name no virtual host go
+    /// into --vhost.
     ImportDefinitions {
         file: PathBuf,
         /// Leave out unsupported and invalid entries, list them, and import the rest.
@@ -309,7 +315,10 @@ impl Daily {
                 api.call("PUT", &in_vhost("policies", &name), Some(&body)).await.and_then(done)
             }
             Self::ClearPolicy { name } => api.call("DELETE", &in_vhost("policies", &name), None).await.and_then(done),
-            Self::AddVhost { name } => api.call("PUT", &named("vhosts", &name), None).await.and_then(done),
+            Self::AddVhost { name, default_queue_type } => {
+                let body = json!({"default_queue_type": default_queue_type});
+                api.call("PUT", &named("vhosts", &name), Some(&body)).await.and_then(done)
+            }
             Self::DeleteVhost { name } => api.call("DELETE", &named("vhosts", &name), None).await.and_then(done),
             Self::CloseConnection { name, reason } => close(api, &name, reason.as_deref()).await.and_then(done),
             Self::CloseAllConnections { reason } => {
@@ -327,16 +336,7 @@ impl Daily {
                 done(Json::Null)
             }
             Self::ImportDefinitions { file, skip_unsupported } => {
-                // The whole file is checked first, so that an invalid one changes nothing.
-                let (definitions, skipped) = crate::read_definitions(&file, skip_unsupported)?;
-                skipped.iter().for_each(|entry| eprintln!("warren: skipped {entry}"));
-                let pieces = pieces(definitions.as_json());
-                for (sent, piece) in pieces.iter().enumerate() {
-                    api.call("POST", "/api/definitions", Some(piece)).await.map_err(|why| {
-                        format!("the import is incomplete after {sent} of {} parts: {why}. Run it again", pieces.len())
-                    })?;
-                }
-                done(Json::Null)
+                import(api, &file, vhost, skip_unsupported).await.map(|()| (String::new(), true))
             }
         }
     }

@@ -2,7 +2,7 @@
 
 mod api;
 mod daily;
-mod pieces;
+mod import;
 mod queues;
 mod status;
 mod table;

@@ -1,29 +1,70 @@
 //! How the cluster is, in words and tables.
 
+use std::time::Duration;
+
 use serde_json::{Value as Json, json};
+use warren::operator::Asker;
 
 use super::{
-    api::Api,
+    api::{Api, reason},
     table::{printable, table},
 };
 
+/// A new queue has no leader for a moment, and a busy node may answer late. So a problem must show in this many
+/// consecutive samples.
+const SAMPLES: usize = 3;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// What needs a person, and whether nothing does. `notes`: also what is no trouble.
 pub(super) async fn attention(api: &Api<'_>, notes: bool) -> Result<(String, bool), String> {
-    let overview = api.get("/api/overview").await?;
+    let mut overview = api.get("/api/overview").await?;
+    for _ in 1..SAMPLES {
+        if !overview["attention"].as_array().into_iter().flatten().any(|it| it["severity"] == "bad") {
+            break;
+        }
+        api.asker.sleep(SAMPLE_INTERVAL).await;
+        overview = api.get("/api/overview").await?;
+    }
     let mut text = String::new();
     let mut well = true;
     for it in overview["attention"].as_array().into_iter().flatten() {
         let is_note = it["severity"] == "note";
         well &= is_note;
         if notes || !is_note {
-            let field = |name: &str| printable(it[name].as_str().unwrap_or_default());
-            text += &format!("{}\n  {}\n", field("text"), field("remedy"));
+            text += &describe(it);
         }
+    }
+    // A known problem usually explains a failed commit, and the commit check would only add its timeout.
+    if well {
+        let problems = commit_problems(api).await;
+        well = problems.is_empty();
+        text.insert_str(0, &problems.iter().map(describe).collect::<String>());
     }
     if text.is_empty() {
         text.push_str("nothing needs you\n");
     }
     Ok((text, well))
+}
+
+/// Makes every node prove that it can commit.
+async fn commit_problems(api: &Api<'_>) -> Vec<Json> {
+    let why = match api.request("GET", "/api/health/checks/commits", None).await {
+        // An older node does not have this check.
+        Ok((200 | 404, _)) => return Vec::new(),
+        Ok((_, ref answer)) if let Some(problems) = answer["problems"].as_array() => return problems.clone(),
+        Ok((status, answer)) => reason(status, &answer),
+        Err(error) => error,
+    };
+    vec![
+        json!({"text": format!("The commit check did not finish: {why}"), "remedy": "Run it again with --within 10s."}),
+    ]
+}
+
+fn describe(problem: &Json) -> String {
+    let field = |name: &str| printable(problem[name].as_str().unwrap_or_default());
+    let queues: Vec<&str> = problem["queues"].as_array().into_iter().flatten().filter_map(Json::as_str).collect();
+    let queues = if queues.is_empty() { String::new() } else { format!(": {}", printable(&queues.join(", "))) };
+    format!("{}{queues}\n  {}\n", field("text"), field("remedy"))
 }
 
 pub(super) async fn nodes(api: &Api<'_>) -> Result<String, String> {

@@ -80,11 +80,6 @@ impl Answer {
         body["reason"].as_str().unwrap_or("refused").to_owned()
     }
 
-    /// The same, saying what it is about.
-    pub(super) fn about(self, name: &str) -> Self {
-        Self { status: self.status, ..Self::bad_request(format!("{name}: {}", self.reason())) }
-    }
-
     pub(super) fn respond(self, head: bool) -> Response {
         let length = self.body.len();
         let mut response = Response::new(Full::new(if head { Bytes::new() } else { self.body }));

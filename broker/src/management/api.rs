@@ -29,7 +29,7 @@ impl<P: Platform> Management<P> {
                 self.unbind(asked, vhost, source, kind, destination, key).await
             }
             ("PUT", ["vhosts", _]) if asked.json()?["tracing"] == true => Err(Answer::not_there_yet("tracing")),
-            ("PUT", ["vhosts", name]) => self.add_vhost(&asked.by.user, name).await,
+            ("PUT", ["vhosts", name]) => self.add_vhost(asked, name).await,
             ("POST", ["rebalance", "queues"]) => Ok(self.rebalance().await),
             ("DELETE", ["vhosts", name]) => self.delete_vhost(name).await,
             ("DELETE", ["connections", name]) => {

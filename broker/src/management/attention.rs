@@ -20,6 +20,10 @@ const NEW_DISKS: &str = "All nodes answer. If this lasts, most of those that vot
 const FOREIGN: &str = "Publish nothing more until you know which one has your data. Stop the nodes of the other one, empty \
                        their data folders and start them again: they join.";
 
+const IMPORT_FAILED: &str = "Its log lists the entries. Create the missing objects, or restart it with a corrected file \
+                             or --skip-unsupported.";
+const IMPORT_WAITS: &str = "Its log lists the entries. They are imported once all members are upgraded and reachable.";
+
 pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -> Vec<Json> {
     let named = |wanted: &dyn Fn(&Json) -> bool| {
         let all: Vec<&str> =
@@ -83,6 +87,13 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
             );
         }
     }
+    for (node, facts) in &view.facts {
+        if facts["definitions"]["failed"].as_u64() > Some(0) {
+            say("bad", format!("The import of --definitions failed on {node}"), IMPORT_FAILED);
+        } else if facts["definitions"]["waiting"].as_u64() > Some(0) {
+            say("warn", format!("The import of --definitions is incomplete on {node}"), IMPORT_WAITS);
+        }
+    }
     if !view.foreign.is_empty() {
         let foreign = view.foreign.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(", ");
         say("bad", format!("Another cluster of the same founders is there: {foreign}"), FOREIGN);
@@ -143,9 +154,10 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
     }
     let blocked =
         view.reports.values().flat_map(|report| &report.connections).filter(|connection| connection.blocked).count();
+    // Backpressure is normal under load. Resource alarms and stalled queues are reported separately.
     if blocked > 0 {
         say(
-            "warn",
+            "note",
             format!(
                 "{} asked to publish slower",
                 if blocked == 1 { "1 client is".to_owned() } else { format!("{blocked} clients are") }

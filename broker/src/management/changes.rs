@@ -18,6 +18,7 @@ use super::{
     amqp_client::{AmqpClient, Got, Refused},
     answer::Answer,
     api::DEFAULT_EXCHANGE,
+    definitions::default_queue_type,
     objects::{properties_key, quoted},
     request::Asked,
     users::everything,
@@ -26,7 +27,7 @@ use super::{
 use crate::{
     operator::{self, AskError, Request},
     platform::{NodeId, Platform},
-    routing::{AccessChange, Destination, MetaOperation, Right, full_name},
+    routing::{AccessChange, Destination, MetaOperation, Refusal, Right, full_name},
 };
 
 /// So many messages are got at once.
@@ -177,12 +178,20 @@ impl<P: Platform> Management<P> {
         Ok(done())
     }
 
-    /// Whoever adds it may do everything there.
-    pub(super) async fn add_vhost(&self, by: &str, name: &str) -> Result<Answer, Answer> {
+    /// Creates a virtual host, or changes its default queue type. The creating user gets all permissions there.
+    pub(super) async fn add_vhost(&self, asked: &Asked, name: &str) -> Result<Answer, Answer> {
         short(name)?;
         if name.contains('\0') {
-            return Err(Answer::bad_request("a virtual host's name has no zero byte"));
+            return Err(Answer::bad_request("the name of a virtual host must not contain a zero byte"));
         }
+        let (by, wanted) = (&asked.by.user, default_queue_type(&asked.json()?)?);
+        if wanted.is_some() {
+            // Whether the type changes depends on the current one.
+            self.cluster.catch_up().await;
+        }
+        let set_default = self.cluster.meta().change_of_default(name, wanted);
+        let refused = |refusal: Refusal| Answer::bad_request(refusal.text);
+        set_default.iter().try_for_each(|operation| self.cluster.check_level(operation)).map_err(refused)?;
         let known = self.cluster.meta().has_vhost(name);
         if !known {
             self.cluster.change_meta(MetaOperation::AddVhost { name: name.to_owned() }).await;
@@ -190,6 +199,9 @@ impl<P: Platform> Management<P> {
                 let (user, vhost) = (by.to_owned(), name.to_owned());
                 self.change_access(AccessChange::Permission { user, vhost, permission: Some(everything()) }).await?;
             }
+        }
+        if let Some(operation) = set_default {
+            self.cluster.change(operation).await.map_err(refused)?;
         }
         Ok(created(!known))
     }

@@ -78,6 +78,11 @@ impl<P: Platform> Management<P> {
 
     /// Asks all other nodes at once; the replies of those that answered in time.
     pub(super) async fn ask_others(&self, request: &Request) -> Vec<(NodeId, Reply)> {
+        self.ask_others_within(request, ANSWER_LIMIT).await
+    }
+
+    /// The replies of the other nodes that answer within `timeout`.
+    pub(super) async fn ask_others_within(&self, request: &Request, timeout: Duration) -> Vec<(NodeId, Reply)> {
         let platform = self.cluster.platform();
         let own = self.cluster.session().node;
         let (replies, mut replied) = mpsc::unbounded_channel();
@@ -90,7 +95,7 @@ impl<P: Platform> Management<P> {
                         // Nobody waits if the request was given up.
                         replies.send((node, reply)).ok();
                     },
-                    () = Platform::sleep(&asker, ANSWER_LIMIT) => {}
+                    () = Platform::sleep(&asker, timeout) => {}
                 }
             }));
         }

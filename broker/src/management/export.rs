@@ -6,7 +6,7 @@ use super::{Management, definitions::OPERATOR_POLICY};
 use crate::{
     RABBITMQ_VERSION,
     platform::Platform,
-    routing::{QueueSpec, ROOT, split},
+    routing::{QueueSpec, QueueType, ROOT, split},
 };
 
 impl<P: Platform> Management<P> {
@@ -75,8 +75,14 @@ impl<P: Platform> Management<P> {
             "rabbit_version": RABBITMQ_VERSION, "product_name": "Warren", "product_version": env!("CARGO_PKG_VERSION"),
             "policies": policies, "parameters": parameters, "queues": queues, "exchanges": exchanges, "bindings": bindings,
         });
-        if vhost.is_none() {
-            definitions["vhosts"] = meta.vhosts().map(|name| json!({"name": name})).collect();
+        let with_settings = |json: Json, vhost: &str| match meta.default_queue_type(vhost) {
+            QueueType::Classic => json,
+            kind => super::values::extended(json, &json!({"metadata": {"default_queue_type": kind.name()}})),
+        };
+        if let Some(vhost) = vhost {
+            definitions = with_settings(definitions, vhost);
+        } else {
+            definitions["vhosts"] = meta.vhosts().map(|name| with_settings(json!({"name": name}), name)).collect();
             // Those of a node's settings stay where they are.
             let made =
                 |item: &Json, field: &str| item[field].as_str().is_some_and(|name| meta.access().user(name).is_some());

@@ -33,6 +33,7 @@ impl<P: Platform> Management<P> {
             },
             "queues": queues,
             "accepts_clients": self.server.is_open(),
+            "definitions": {"failed": self.import.failed.get(), "waiting": self.import.waiting.get()},
             "groups_without_leader": self.groups_without_leader(),
         })
     }

@@ -17,11 +17,15 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const ALIVENESS: &str = "aliveness-test";
 
 impl<P: Platform> Management<P> {
-    /// `/health/live`: the process answers. `/health/ready`: it takes clients, and the cluster has a leader.
+    /// `/health/live`: the process answers. `/health/ready`: it accepts clients, the cluster has a leader, and the
+    /// import of its definitions has not failed.
     pub(super) fn health(&self, check: &str) -> Answer {
         let ready = || self.server.is_open() && self.cluster.has_leader(GroupId::META);
         match check {
             "live" => Answer::json(&json!({"status": "ok"})),
+            "ready" if self.import.failed.get() > 0 => {
+                failed("the import of this node's definitions failed: its log lists the entries", &json!({}))
+            }
             "ready" if ready() => Answer::json(&json!({"status": "ok"})),
             "ready" if self.cluster.is_leaving() => failed("this node is out of service", &json!({})),
             "ready" => {
@@ -56,6 +60,8 @@ impl<P: Platform> Management<P> {
             ["protocol-listener", protocol] => {
                 Ok(failed("No active listener", &json!({"missing": protocol, "protocols": ["amqp"]})))
             }
+            ["commits"] => Ok(self.check_commits(by).await),
+            ["local-commits"] => Ok(self.check_local_commits(by).await),
             ["certificate-expiration", within, unit] => self.check_certificates(within, unit),
             ["node-is-quorum-critical"] => {
                 let mut critical = self.needed_here().await;
@@ -125,7 +131,7 @@ impl<P: Platform> Management<P> {
     }
 }
 
-fn failed(reason: &str, more: &Json) -> Answer {
+pub(super) fn failed(reason: &str, more: &Json) -> Answer {
     let json = values::extended(json!({"status": "failed", "reason": reason}), more);
     Answer { status: StatusCode::SERVICE_UNAVAILABLE, ..Answer::json(&json) }
 }

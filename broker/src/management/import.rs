@@ -1,25 +1,39 @@
-//! `POST /api/definitions`, and the pipelining that every import uses.
-
-use std::{future::poll_fn, task::Poll};
+//! `POST /api/definitions`.
 
 use serde_json::json;
 
-use super::{Definitions, Management, answer::Answer, changes::done, request::Asked};
-use crate::platform::Platform;
+use super::{
+    Definitions, Management,
+    answer::Answer,
+    changes::done,
+    definitions::{ApplyError, apply},
+    request::Asked,
+};
+use crate::{platform::Platform, routing::ROOT};
 
 impl<P: Platform> Management<P> {
     /// Answers 204 once everything is imported, or 200 with the entries that `skip-unsupported=true` left out.
     pub(super) async fn import(&self, asked: &Asked, vhost: Option<&str>) -> Result<Answer, Answer> {
         let body = if asked.body().is_empty() { b"{}" } else { asked.body() };
-        let (definitions, skipped) =
-            Definitions::read_for(body, vhost, asked.flag("skip-unsupported")).map_err(Answer::bad_request)?;
+        let definitions = match vhost {
+            Some(vhost) => Definitions::read_into(body, vhost),
+            None => Definitions::read_supported(body, ROOT),
+        };
+        let mut definitions = definitions.map_err(Answer::bad_request)?;
         // The steps before the first batch have no timeout of their own.
         let prepared = async {
             self.cluster.catch_up().await;
+            if let Some(vhost) = vhost.filter(|vhost| !self.cluster.meta().has_vhost(vhost)) {
+                return Err(Answer::bad_request(format!("there is no virtual host '{}'", vhost.escape_debug())));
+            }
+            definitions.resolve_on(&self.server);
+            if !asked.flag("skip-unsupported") {
+                definitions.require_all().map_err(Answer::bad_request)?;
+            }
             for user in definitions.user_names() {
                 self.keep_rights(user).await?;
             }
-            Ok::<_, Answer>(())
+            Ok(())
         };
         tokio::select! {
             biased;
@@ -28,19 +42,17 @@ impl<P: Platform> Management<P> {
                 return Err(Answer::unavailable("the import did not start: the cluster has no majority"));
             }
         }
-        definitions.apply(&self.cluster, false).await.map_err(|refusal| Answer::bad_request(refusal.text))?;
-        Ok(if skipped.is_empty() { done() } else { Answer::json(&json!({ "skipped": skipped })) })
+        match apply(&definitions, &self.cluster).await {
+            Ok(()) if definitions.skipped().is_empty() => Ok(done()),
+            Ok(()) => Ok(Answer::json(&json!({"skipped": definitions.skipped(), "warnings": definitions.warnings()}))),
+            Err(ApplyError::Refused(lines)) => Err(Answer::bad_request(format!(
+                "the import is incomplete, because the cluster refused these entries:\n  {}",
+                lines.join("\n  ")
+            ))),
+            Err(ApplyError::Stalled { done, total, timeout }) => Err(Answer::unavailable(&format!(
+                "the import is incomplete: no progress for {timeout:?} after {done} of {total} entries. Run `warren \
+                 ctl check`, then import the file again"
+            ))),
+        }
     }
-}
-
-/// Runs futures concurrently, polling them in order. The results are in the order of completion.
-pub(super) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
-    let mut running: Vec<_> = futures.map(Box::pin).collect();
-    let mut results = Vec::new();
-    poll_fn(|context| {
-        running.retain_mut(|future| future.as_mut().poll(context).map(|result| results.push(result)).is_pending());
-        if running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    results
 }

@@ -13,12 +13,14 @@ mod budget;
 mod changes;
 mod clients;
 mod cluster_view;
+mod commit_check;
 mod console;
 mod definitions;
 mod export;
 mod facts;
 mod health;
 mod import;
+mod join;
 mod listing;
 mod metrics;
 mod objects;
@@ -37,8 +39,8 @@ use hyper::{Request, StatusCode, body::Incoming, server::conn::http1, service::s
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use self::definitions::Definitions;
-use self::{answer::Answer, budget::Budget, objects::quoted, rates::Rates, request::Asked};
+pub use self::definitions::{Definitions, Inventory};
+use self::{answer::Answer, budget::Budget, definitions::ImportStatus, objects::quoted, rates::Rates, request::Asked};
 use crate::{
     amqp::Server,
     cluster::Cluster,
@@ -77,6 +79,7 @@ pub(crate) struct Management<P: Platform> {
     rates: Rates,
     seats: Seats,
     budget: Budget,
+    import: ImportStatus,
 }
 
 impl<P: Platform> Management<P> {
@@ -85,7 +88,17 @@ impl<P: Platform> Management<P> {
         let driver = cluster.driver().clone();
         let seats = Seats::new(Limits::of(cluster.platform()).http);
         let budget = Budget::new(server.config.contents_max);
-        Rc::new(Self { budget, cluster, server, driver, peers, listens, rates: Rates::default(), seats })
+        Rc::new(Self {
+            budget,
+            cluster,
+            server,
+            driver,
+            peers,
+            listens,
+            rates: Rates::default(),
+            seats,
+            import: ImportStatus::default(),
+        })
     }
 
     /// Serves HTTP on `address` (`host:port`) for as long as the node runs.

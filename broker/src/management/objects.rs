@@ -5,12 +5,16 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value as Json, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Management, cluster_view::ClusterView, rates, values};
+use super::{Management, cluster_view::ClusterView, join::join_all, rates, values};
 use crate::{
     cluster::QueueStatus,
     platform::{NodeId, Platform},
     routing::{Binding, Destination, QueueRecord, QueueSpec, full_name, split},
 };
+
+/// The driver is asked for this many queues at once. Each batch waits for one turn of the driver, and the driver cannot
+/// run while a batch is converted to JSON.
+const STATUS_BATCH: usize = 256;
 
 /// Where a queue is.
 struct Place {
@@ -55,18 +59,20 @@ impl<P: Platform> Management<P> {
             all.map(|(name, queue)| (name.to_owned(), queue.clone())).collect()
         };
         let mut queues = Vec::new();
-        for (name, queue) in replicated {
-            let status = self.cluster.queue_status(queue.group).unwrap_or_default();
-            let known = self.driver.status(queue.group).await;
-            let voters = known.as_ref().map(|known| known.members.voters.clone()).unwrap_or_default();
-            let online: Vec<NodeId> = voters.iter().copied().filter(|voter| view.is_up(*voter)).collect();
-            let node = known.and_then(|known| known.leader).filter(|leader| view.is_up(*leader));
-            let state = match node {
-                Some(_) => "running",
-                None if 2 * online.len() <= voters.len() => "minority",
-                None => "down",
-            };
-            queues.push(self.queue(&name, &queue.spec, status, &Place { state, node, voters, online }));
+        for chunk in replicated.chunks(STATUS_BATCH) {
+            let groups = join_all(chunk.iter().map(|(_, queue)| self.driver.status(queue.group))).await;
+            for ((name, queue), known) in chunk.iter().zip(groups) {
+                let status = self.cluster.queue_status(queue.group).unwrap_or_default();
+                let voters = known.as_ref().map(|known| known.members.voters.clone()).unwrap_or_default();
+                let online: Vec<NodeId> = voters.iter().copied().filter(|voter| view.is_up(*voter)).collect();
+                let node = known.and_then(|known| known.leader).filter(|leader| view.is_up(*leader));
+                let state = match node {
+                    Some(_) => "running",
+                    None if 2 * online.len() <= voters.len() => "minority",
+                    None => "down",
+                };
+                queues.push(self.queue(name, &queue.spec, status, &Place { state, node, voters, online }));
+            }
         }
         for (node, report) in &view.reports {
             for queue in report.queues.iter().filter(|queue| wanted(&queue.name)) {
@@ -147,6 +153,7 @@ impl<P: Platform> Management<P> {
         }
         let vhost = |name: &str| {
             let about = json!({"name": name, "tracing": false, "description": "", "tags": [], "cluster_state": {}});
+            let about = values::extended(about, &json!({"default_queue_type": meta.default_queue_type(name).name()}));
             values::extended(about, &rates::sum(all.remove(name).into_iter().flatten()))
         };
         meta.vhosts().map(vhost).collect()

@@ -41,6 +41,14 @@ pub(super) enum Described {
 }
 
 impl Described {
+    /// The user, if it was described with a password hash.
+    pub(super) fn stored(&self) -> Option<&User> {
+        match self {
+            Self::Stored(user) => Some(user),
+            Self::Told { .. } => None,
+        }
+    }
+
     pub(super) async fn user<P: Platform>(self, cluster: &Cluster<P>) -> User {
         match self {
             Self::Stored(user) => user,

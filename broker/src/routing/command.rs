@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessChange, Binding, ExchangeSpec, Placement, Policy, PolicyKey, QueueSpec, Refusal,
+    AccessChange, Binding, ExchangeSpec, Placement, Policy, PolicyKey, QueueSpec, QueueType, Refusal,
     formats::{ExchangeSpec2, QueueSpec2},
 };
 use crate::{
@@ -119,6 +119,11 @@ pub enum MetaOperation {
         policy: Option<Policy>,
     },
     Access(AccessChange),
+    /// Sets the type of the queues that are later declared without one in the virtual host.
+    SetDefaultQueueType {
+        vhost: String,
+        kind: QueueType,
+    },
 }
 
 impl MetaOperation {
@@ -126,7 +131,8 @@ impl MetaOperation {
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::Access(AccessChange::User { user: Some(user), .. }) => user.level(),
-            Self::SetPolicy { policy: Some(policy), .. } => policy.level(),
+            Self::SetPolicy { key, policy: Some(policy) } => policy.level(key.operator),
+            Self::SetDefaultQueueType { .. } => crate::level::DEFAULT_QUEUE_TYPE,
             _ => 0,
         }
     }

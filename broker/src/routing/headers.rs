@@ -13,7 +13,7 @@ const MATCH: &str = "x-match";
 
 /// # Errors
 /// 406 for an `x-match` that does not exist, in RabbitMQ's words.
-pub(super) fn check(arguments: &Arguments) -> Result<(), Refusal> {
+pub(crate) fn check(arguments: &Arguments) -> Result<(), Refusal> {
     match arguments.get(MATCH) {
         None => Ok(()),
         Some(Value::Text(how)) if [&b"all"[..], b"any", b"all-with-x", b"any-with-x"].contains(&how.as_slice()) => {

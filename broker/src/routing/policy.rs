@@ -80,6 +80,13 @@ const MIRRORING: &str = "ha-";
 /// Accepted from RabbitMQ 4 in either kind of policy. It has no effect: only an operator changes a queue's members.
 const TARGET_GROUP_SIZE: &str = "target-group-size";
 
+/// Storage tuning that RabbitMQ allows in operator policies. It has no effect here.
+const TUNING: [&str; 3] = ["max-in-memory-length", "max-in-memory-bytes", "queue-version"];
+
+/// As in RabbitMQ 4.2, the value of an operator policy overrides that of a regular policy. It also overrides the
+/// argument of a quorum queue, but not that of a classic queue.
+const OVERFLOW: &str = "overflow";
+
 /// The cache of matches is emptied at this size, since deleted queues stay in it.
 const MATCHES_MAX: usize = 1 << 17;
 
@@ -88,7 +95,10 @@ type Matches = BTreeMap<(bool, u8, String), Option<PolicyKey>>;
 
 impl Policy {
     /// What a node must understand to follow it: see [`level`].
-    pub(super) fn level(&self) -> u32 {
+    pub(super) fn level(&self, operator: bool) -> u32 {
+        if operator && self.definition.contains_key(OVERFLOW) {
+            return level::OPERATOR_OVERFLOW;
+        }
         let is_wider = self.applies_to.is_queue_type() || OF_ORDER.iter().any(|key| self.definition.contains_key(*key));
         if is_wider || needs_rewriting(&self.pattern) { level::WIDER_POLICIES } else { 0 }
     }
@@ -105,7 +115,7 @@ impl Policy {
         for (key, value) in &self.definition {
             let wrong = match key.as_str() {
                 TARGET_GROUP_SIZE => value.as_integer().is_none().then(|| format!("'{value}' is not a whole number")),
-                key if operator && key != "overflow" && !LIMITS.contains(&key) => {
+                key if operator && key != OVERFLOW && !LIMITS.contains(&key) && !TUNING.contains(&key) => {
                     Some("not for operator policies".to_owned())
                 }
                 ALTERNATE_EXCHANGE => value.as_text().is_none().then(|| format!("'{value}' is not a text")),
@@ -185,7 +195,7 @@ impl Policies {
         self.matches = Arc::default();
         let bytes = postcard::to_stdvec(&self.saved()).expect("maps, strings and integers always encode");
         self.hash = if self.all.is_empty() { 0 } else { xxh3_64(&bytes) };
-        self.level = self.iter().map(|(_, policy)| policy.level()).max().unwrap_or(0);
+        self.level = self.iter().map(|(key, policy)| policy.level(key.operator)).max().unwrap_or(0);
     }
 
     /// The policy that counts for something called `name`: an operator's, or the other kind.
@@ -263,12 +273,13 @@ impl Policies {
     }
 
     /// The arguments by which a queue goes that was declared with `declared`: of two limits the lower one counts,
-    /// otherwise the declaration's word.
+    /// otherwise the declared value. An operator policy's `overflow` is the exception.
     pub fn applied(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         self.added_to(declared.clone(), vhost, name, AppliesTo::queue(declared))
     }
 
     fn added_to(&self, mut arguments: Arguments, vhost: &str, name: &str, kind: AppliesTo) -> Arguments {
+        let keeps_overflow = kind == AppliesTo::ClassicQueues && arguments.contains_key("x-overflow");
         for operator in [false, true] {
             let Some((_, policy)) = self.matching(operator, vhost, name, kind) else { continue };
             for (key, value) in &policy.definition {
@@ -276,7 +287,8 @@ impl Policies {
                     continue;
                 }
                 let current = arguments.entry(format!("x-{key}")).or_insert_with(|| value.clone());
-                if LIMITS.contains(&key.as_str()) && value.as_integer() < current.as_integer() {
+                let is_lower = LIMITS.contains(&key.as_str()) && value.as_integer() < current.as_integer();
+                if is_lower || operator && key == OVERFLOW && !keeps_overflow {
                     *current = value.clone();
                 }
             }
@@ -327,6 +339,24 @@ mod tests {
         assert_eq!(applied("other", &[]), (Some(1), None, 2));
         assert_eq!(policies.of_queue("/", "orders", &Arguments::new()), [Some("orders"), Some("most")]);
         assert_eq!(policies.applied("shop", "orders", &Arguments::new()), Arguments::new(), "another virtual host");
+    }
+
+    /// The expected values were observed on RabbitMQ 4.2.5.
+    #[test]
+    fn an_operators_overflow_overrides_all_but_the_argument_of_a_classic_queue() {
+        let overflow = |value| policy("", 0, &[(OVERFLOW, Value::text(value))]);
+        let policies = with(&[("app", false, overflow("drop-head")), ("cap", true, overflow("reject-publish"))]);
+        for (kind, own, expected) in [
+            ("quorum", Some("drop-head"), "reject-publish"),
+            ("quorum", None, "reject-publish"),
+            ("classic", Some("drop-head"), "drop-head"),
+            ("classic", None, "reject-publish"),
+        ] {
+            let declared = [("x-queue-type", kind)].into_iter().chain(own.map(|own| ("x-overflow", own)));
+            let declared = declared.map(|(name, value)| (name.to_owned(), Value::text(value))).collect();
+            assert_eq!(policies.applied("/", "q", &declared)["x-overflow"], Value::text(expected), "{kind}, {own:?}");
+        }
+        assert_eq!(policies.level(), level::OPERATOR_OVERFLOW);
     }
 
     #[test]

@@ -31,6 +31,9 @@ pub(super) struct Saved {
     pub(super) cluster: Option<u64>,
     #[serde(skip)]
     pub(super) ruled: Ruled,
+    /// The virtual hosts whose default queue type is quorum. From format 10 on, they follow `ruled`.
+    #[serde(skip)]
+    pub(super) quorum_vhosts: BTreeSet<String>,
 }
 
 /// What operators have laid down.
@@ -62,6 +65,7 @@ impl Saved {
             removed: BTreeSet::new(),
             cluster: None,
             ruled: Ruled::default(),
+            quorum_vhosts: BTreeSet::new(),
         }
     }
 }
@@ -78,10 +82,12 @@ pub enum RestoreError {
 impl MetaState {
     pub fn snapshot(&self) -> Bytes {
         let saved = self.saved();
-        let bytes = if saved.ruled == Ruled::default() {
+        let version = format::of_metadata(self.level());
+        let bytes = if version >= format::DEFAULT_QUEUE_TYPE {
+            postcard::to_extend(&(&saved, &saved.ruled, &saved.quorum_vhosts), format::begin(version))
+        } else if saved.ruled == Ruled::default() {
             postcard::to_extend(&saved, format::begin(WITHOUT_RULES))
         } else {
-            let version = format::of_metadata(self.level());
             postcard::to_extend(&(&saved, &saved.ruled), format::begin(version))
         };
         bytes.expect("maps, strings and integers always encode").into()
@@ -97,6 +103,10 @@ impl MetaState {
             (format::RULED | format::ARGON2 | format::WIDER_POLICIES, bytes) => {
                 let (saved, ruled): (Saved, Ruled) = postcard::from_bytes(bytes)?;
                 Saved { ruled, ..saved }
+            }
+            (format::DEFAULT_QUEUE_TYPE, bytes) => {
+                let (saved, ruled, quorum_vhosts): (Saved, Ruled, _) = postcard::from_bytes(bytes)?;
+                Saved { ruled, quorum_vhosts, ..saved }
             }
             (later, _) => return Err(RestoreError::Version(later)),
         };

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Access, Arguments, Binding, Destination, Exchange, ExchangeSpec, Home, MetaCommand, MetaEffect, MetaOperation,
-    MetaOutcome, Named, Placement, Policies, QueueRecord, QueueSpec, ROOT, Refusal,
+    MetaOutcome, Named, Placement, Policies, QueueRecord, QueueSpec, QueueType, ROOT, Refusal,
     delay::waiting_queue,
     full_name,
     snapshot::{Ruled, Saved},
@@ -44,6 +44,8 @@ pub struct MetaState {
     policies: Policies,
     /// The arguments that replicated queues began with, where policies had a say. What changed since is in their logs.
     begun_with: BTreeMap<GroupId, Arguments>,
+    /// The virtual hosts whose default queue type is quorum.
+    quorum_vhosts: BTreeSet<String>,
 
     // What follows from the above, so that nothing has to be searched for.
     /// The names of the queues by their groups.
@@ -75,7 +77,7 @@ impl MetaState {
     }
 
     pub(super) fn of(saved: Saved) -> Self {
-        let Saved { exchanges, queues, next_group, sessions, members, removed, cluster, ruled } = saved;
+        let Saved { exchanges, queues, next_group, sessions, members, removed, cluster, ruled, quorum_vhosts } = saved;
         let Ruled { access, policies, begun_with } = ruled;
         let mut state = Self {
             exchanges: BTreeMap::new(),
@@ -88,6 +90,7 @@ impl MetaState {
             access,
             policies: Policies::of(policies),
             begun_with,
+            quorum_vhosts,
             names: BTreeMap::new(),
             bound: BTreeMap::new(),
             transient: BTreeMap::new(),
@@ -124,6 +127,7 @@ impl MetaState {
                 policies: self.policies.saved(),
                 begun_with: self.begun_with.clone(),
             },
+            quorum_vhosts: self.quorum_vhosts.clone(),
         }
     }
 
@@ -228,6 +232,11 @@ impl MetaState {
         super::vhost::is_vhost_name(name) && self.exchanges.contains_key(&full_name(name, PREDECLARED))
     }
 
+    /// The type of a durable queue that is declared without one in the virtual host.
+    pub fn default_queue_type(&self, vhost: &str) -> QueueType {
+        if self.quorum_vhosts.contains(vhost) { QueueType::Quorum } else { QueueType::Classic }
+    }
+
     /// All virtual hosts.
     pub fn vhosts(&self) -> impl Iterator<Item = &str> {
         self.exchanges.keys().map(|name| split(name)).filter(|(_, name)| *name == PREDECLARED).map(|(vhost, _)| vhost)
@@ -256,7 +265,8 @@ impl MetaState {
 
     /// What a node must understand to have this metadata: see [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
-        self.access.level().max(self.policies.level())
+        let of_vhosts = if self.quorum_vhosts.is_empty() { 0 } else { crate::level::DEFAULT_QUEUE_TYPE };
+        self.access.level().max(self.policies.level()).max(of_vhosts)
     }
 
     /// A hash of the whole state: equal on all replicas at the same applied index. Costs no more with many queues than
@@ -265,7 +275,8 @@ impl MetaState {
         let rest = (&self.sessions, &self.members, &self.removed, self.cluster, self.next_group);
         let ruled = self.access.hash().wrapping_add(self.policies.hash());
         let begun_with = if self.begun_with.is_empty() { 0 } else { hash_of(&self.begun_with) };
-        self.hash.wrapping_add(hash_of(&rest)).wrapping_add(ruled).wrapping_add(begun_with)
+        let vhosts = if self.quorum_vhosts.is_empty() { 0 } else { hash_of(&self.quorum_vhosts) };
+        self.hash.wrapping_add(hash_of(&rest)).wrapping_add(ruled).wrapping_add(begun_with).wrapping_add(vhosts)
     }
 
     fn change(
@@ -335,6 +346,13 @@ impl MetaState {
             }
             MetaOperation::Access(change) => {
                 self.access.change(change);
+                Ok(MetaOutcome::Done)
+            }
+            MetaOperation::SetDefaultQueueType { vhost, kind } => {
+                match kind {
+                    QueueType::Quorum if self.has_vhost(vhost) => self.quorum_vhosts.insert(vhost.clone()),
+                    _ => self.quorum_vhosts.remove(vhost),
+                };
                 Ok(MetaOutcome::Done)
             }
             MetaOperation::GiveUp { lost } => {
@@ -506,6 +524,7 @@ impl MetaState {
         exchanges.iter().for_each(|name| self.remove_exchange(name));
         self.policies.forget_vhost(vhost);
         self.access.forget_vhost(vhost);
+        self.quorum_vhosts.remove(vhost);
         Ok(MetaOutcome::Done)
     }
 

@@ -1,8 +1,10 @@
 //! The HTTP API of three nodes in memory: whichever is asked answers for all of them.
 
+mod commit_check;
 mod import;
 mod limits;
 mod rights;
+mod startup_import;
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
@@ -317,7 +319,7 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
         ]});
         let (code, answer) = cluster.ask(1, "POST /api/definitions", &unknown).await;
         let why = answer["reason"].as_str().unwrap_or_default();
-        assert!(code == 400 && why.contains("'x-queue-type' for queue 'x'"), "{answer}");
+        assert!(code == 400 && why.contains("queue 'x' in vhost '/': streams"), "{answer}");
         assert!(why.contains("'x-max-priority' for queue 'y'") && why.contains("{max_value_exceeded,256}"), "{answer}");
         let nowhere = json!({"queues": [{"name": "never", "vhost": "ghost"}]});
         let (code, answer) = cluster.ask(1, "POST /api/definitions", &nowhere).await;
@@ -447,7 +449,7 @@ fn policies_reach_queues_that_are_there_and_those_to_come() {
 }
 
 #[test]
-fn a_binding_to_what_is_not_there_keeps_none_of_the_others_out() {
+fn a_skipped_binding_keeps_none_of_the_others_out() {
     with_cluster(async |cluster| {
         let binding = |to: &str, kind: &str| json!({"source": "e", "vhost": "/", "destination": to, "destination_type": kind, "routing_key": to, "arguments": {}});
         let queue =
@@ -459,7 +461,8 @@ fn a_binding_to_what_is_not_there_keeps_none_of_the_others_out() {
             "parameters": [{"vhost": "/", "component": "operator_policy", "name": "cap", "value":
                 {"pattern": "", "apply-to": "queues", "priority": 0, "definition": [["max-length", 5]]}}],
         });
-        assert_eq!(cluster.ask(1, "POST /api/definitions", &definitions).await.0, 204);
+        assert_eq!(cluster.ask(1, "POST /api/definitions", &definitions).await.0, 400);
+        assert_eq!(cluster.ask(1, "POST /api/definitions?skip-unsupported=true", &definitions).await.0, 200);
         let bound = cluster.get(2, "exchanges/%2F/e/bindings/source").await;
         let to: Vec<&Json> = bound.as_array().expect("a list").iter().map(|binding| &binding["destination"]).collect();
         assert_eq!(to, ["a", "b"]);

@@ -72,6 +72,11 @@ impl MemoryPlatform {
         }
     }
 
+    /// A new process of the same node, on the same disk.
+    pub(crate) fn restarted(&self) -> Self {
+        Self { random: Rc::clone(&self.random), ..Self::new(self.node, self.world.clone(), self.disk.clone()) }
+    }
+
     /// Ends the process at once.
     pub(crate) fn kill(&self) {
         for task in self.tasks.borrow().iter() {

@@ -266,6 +266,20 @@ fn a_policy_that_older_nodes_would_not_follow_has_a_level_and_a_format_of_its_ow
 }
 
 #[test]
+fn a_default_queue_type_needs_a_level_survives_a_snapshot_and_is_deleted_with_its_vhost() {
+    let add = MetaOperation::AddVhost { name: "shop".into() };
+    let set = MetaOperation::SetDefaultQueueType { vhost: "shop".into(), kind: QueueType::Quorum };
+    assert_eq!(set.level(), 6);
+    let (state, _) = applied(vec![add.clone(), set.clone()]);
+    let restored = MetaState::restore(&state.snapshot()).expect("its own snapshot");
+    assert_eq!((restored.default_queue_type("shop"), restored.level()), (QueueType::Quorum, 6));
+    assert_eq!(restored.state_hash(), state.state_hash());
+    let remove = MetaOperation::RemoveVhost { name: "shop".into() };
+    let (state, _) = applied(vec![add.clone(), set.clone(), remove, set, add]);
+    assert_eq!((state.default_queue_type("shop"), state.level()), (QueueType::Classic, 0));
+}
+
+#[test]
 fn what_only_newer_nodes_understand_has_a_level_and_a_format_of_its_own() {
     let user = |hashing| {
         let user = Some(User { hashing, ..User::default() });

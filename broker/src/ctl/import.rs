@@ -1,0 +1,108 @@
+//! `ctl import-definitions`: checks a whole file against the cluster, then sends it in pieces.
+
+use std::path::Path;
+
+use serde_json::{Value as Json, json};
+use warren::node::{Definitions, Inventory};
+
+use super::{api::Api, table::printable};
+
+/// A request must be short, because the node reads it before it has authenticated the sender.
+const PIECE_BYTES: usize = 32 << 10;
+
+/// Few enough for a node to apply within the timeout of one request.
+const PIECE_ITEMS: usize = 128;
+
+/// Hashing a password is slow on purpose.
+const PIECE_USERS: usize = 16;
+
+/// Entries that name no virtual host are imported into `vhost`.
+pub(super) async fn import(api: &Api<'_>, file: &Path, vhost: &str, skip_unsupported: bool) -> Result<(), String> {
+    let in_file = |error: String| format!("{}: {error}", file.display());
+    let text = crate::read_text("definitions", file)?;
+    let mut definitions = Definitions::read_supported(text.as_bytes(), vhost).map_err(in_file)?;
+    match inventory(api).await {
+        Ok(inventory) => definitions.resolve(&inventory),
+        // The problems of the file itself can be listed without a cluster.
+        Err(error) if !skip_unsupported && !definitions.skipped().is_empty() => eprintln!("warren: {error}"),
+        Err(error) => return Err(format!("nothing was imported: {error}")),
+    }
+    if !skip_unsupported {
+        definitions.require_all().map_err(in_file)?;
+    }
+    definitions.skipped().iter().for_each(|line| eprintln!("warren: skipped {line}"));
+    definitions.warnings().iter().for_each(|line| eprintln!("warren: {line}"));
+    let path = format!("/api/definitions?skip-unsupported={skip_unsupported}");
+    let pieces = pieces(definitions.entries());
+    for (sent, piece) in pieces.iter().enumerate() {
+        let answer = api.call("POST", &path, Some(piece)).await.map_err(|why| {
+            format!(
+                "the import is incomplete: part {} of {} failed. Importing again is safe.\n{why}",
+                sent + 1,
+                pieces.len()
+            )
+        })?;
+        // Only the node knows which entries an older member would misunderstand.
+        for line in answer["skipped"].as_array().into_iter().flatten().filter_map(Json::as_str) {
+            eprintln!("warren: skipped {}", printable(line));
+        }
+    }
+    Ok(())
+}
+
+async fn inventory(api: &Api<'_>) -> Result<Inventory, String> {
+    // An empty import makes the node catch up with the cluster.
+    api.call("POST", "/api/definitions", Some(&json!({}))).await?;
+    let mut export = api.get("/api/definitions").await?;
+    if let Some(lists) = export.as_object_mut() {
+        // An export lacks the users of `--users`.
+        lists.insert("users".to_owned(), api.get("/api/users").await?);
+    }
+    Ok(Inventory::from_export(&export))
+}
+
+/// Groups consecutive entries of one list into request bodies.
+fn pieces<'a>(entries: impl Iterator<Item = (&'static str, &'a Json)>) -> Vec<Json> {
+    let mut pieces: Vec<(&str, Vec<&Json>)> = Vec::new();
+    let mut bytes = 0;
+    for (list, entry) in entries {
+        let length = entry.to_string().len();
+        let items_max = if list == "users" { PIECE_USERS } else { PIECE_ITEMS };
+        match pieces.last_mut() {
+            Some((last, items)) if *last == list && items.len() < items_max && bytes + length <= PIECE_BYTES => {
+                items.push(entry);
+                bytes += length;
+            }
+            _ => {
+                pieces.push((list, vec![entry]));
+                bytes = length;
+            }
+        }
+    }
+    pieces.into_iter().map(|(list, items)| json!({ list: items })).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pieces_are_small_and_depend_only_on_earlier_ones() {
+        let binding =
+            |n| json!({"vhost": "shop", "source": "amq.topic", "destination": "q", "routing_key": format!("{n:>250}")});
+        let bindings: Vec<Json> = (0..2_000).map(binding).collect();
+        let file =
+            json!({"bindings": bindings, "queues": [{"name": "q"}], "metadata": {"default_queue_type": "quorum"}});
+        let definitions = Definitions::read_supported(file.to_string().as_bytes(), "shop").expect("a JSON object");
+        let pieces = pieces(definitions.entries());
+        assert_eq!(pieces[0], json!({"vhosts": [{"name": "shop", "default_queue_type": "quorum"}]}));
+        assert_eq!(
+            pieces[1],
+            json!({"queues": [{"name": "q", "vhost": "shop", "arguments": {"x-queue-type": "quorum"}}]})
+        );
+        assert!(pieces.iter().all(|piece| piece.to_string().len() < PIECE_BYTES + 2 * PIECE_ITEMS));
+        let sent: Vec<Json> =
+            pieces[2..].iter().flat_map(|piece| piece["bindings"].as_array().cloned().unwrap_or_default()).collect();
+        assert_eq!(sent, bindings);
+    }
+}
