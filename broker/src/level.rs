@@ -36,5 +36,11 @@ pub(crate) const HIBERNATION: u32 = 6;
 /// An operation on another node's transient queue carries the client's virtual host. Nothing of this is stored.
 pub(crate) const VHOST_IN_MAIL: u32 = 6;
 
+/// A virtual host can have a default queue type.
+pub(crate) const DEFAULT_QUEUE_TYPE: u32 = HIBERNATION;
+
+/// An operator policy can set `overflow`: older nodes would give it the lowest precedence.
+pub(crate) const OPERATOR_OVERFLOW: u32 = HIBERNATION;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
 pub(crate) const OWN: u32 = HIBERNATION;

@@ -26,6 +26,7 @@ mod numbers;
 mod pending;
 mod policies;
 mod private;
+mod progress;
 mod replicas;
 mod reservations;
 mod room;
