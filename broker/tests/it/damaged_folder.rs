@@ -122,7 +122,7 @@ fn a_copy_from_the_latest_run_is_detected_by_peers_that_have_restarted_since() {
         let older = copy(&disks[2]).await;
         nodes[2].declare("invoices").await;
         nodes[0].platform.sleep(Duration::from_secs(1)).await;
-        nodes.into_iter().for_each(Process::kill);
+        nodes.iter().for_each(Process::kill);
         start(&world, NODES[0], &disks[0], 1).await.expect("the folder is intact");
         assert_stops_for_good(&world, &older).await;
     });
