@@ -156,7 +156,10 @@ impl<P: Platform> Forwarder<'_, P> {
             let bytes = forwarded.message.body.len() + forwarded.message.properties.len();
             let (fits, fanout) = (cluster.try_reserve_copies(&targets, bytes), cluster.fanout(&targets, bytes));
             for target in targets {
-                if !fits && !target.is_transient() || cluster.must_shrink_first(target) {
+                if !fits && !target.is_transient()
+                    || cluster.must_shrink_first(target)
+                    || cluster.is_out_of_memory(target)
+                {
                     self.progress.pause(target, cluster.platform().now());
                 }
                 self.progress.route(letter.number, target, || {

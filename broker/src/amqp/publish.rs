@@ -119,6 +119,12 @@ impl<P: Platform> Channel<P> {
             let (budget, bytes) = (self.parts.outgoing.budget(), content.bytes());
             return self.meanwhile(async move { budget.admission(bytes).await }).await;
         }
+        if groups.iter().any(|group| self.cluster().is_out_of_memory(*group)) {
+            let (cluster, groups) = (self.cluster().clone(), groups.clone());
+            self.parts.blockade.stop(LOW_ON_MEMORY);
+            self.meanwhile(async move { cluster.await_memory(&groups).await }).await;
+            self.parts.blockade.go_on();
+        }
         let copies = groups.iter().filter(|group| !group.is_transient()).count() as u64;
         let bytes = copies * content.bytes() as u64;
         if !self.cluster().try_reserve_disk(bytes) {

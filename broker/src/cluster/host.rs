@@ -204,6 +204,14 @@ impl<P: Platform> Host for ClusterHost<P> {
         self.inner.room.messages_max()
     }
 
+    fn has_memory_alarm(&self) -> bool {
+        self.inner.has_memory_alarm()
+    }
+
+    fn peer_memory_alarm(&self, peer: NodeId, is_raised: bool) {
+        self.inner.set_memory_alarm(peer, is_raised);
+    }
+
     fn can_lead(&self) -> bool {
         !self.inner.leaving.get()
     }

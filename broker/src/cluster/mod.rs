@@ -22,6 +22,7 @@ mod host;
 mod level;
 mod lost;
 mod mail;
+mod memory_alarms;
 mod numbers;
 mod pending;
 mod policies;

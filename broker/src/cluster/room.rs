@@ -6,7 +6,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::BinaryHeap,
+    collections::{BTreeSet, BinaryHeap},
     rc::Rc,
     time::Duration,
 };
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::{Cluster, Inner, fanout::Fanouts, reservations::Reservations};
 use crate::{
     budget::Budget,
-    platform::{Chaos, Disk, GroupId, Platform, Sabotage},
+    platform::{Chaos, Disk, GroupId, NodeId, Platform, Sabotage},
     queue::QueueState,
     storage::Pages,
 };
@@ -73,6 +73,8 @@ pub(super) struct Room {
     due: Notify,
     reservations: RefCell<Reservations>,
     pub(super) fanouts: Fanouts,
+    /// The other nodes whose transient queues fill their memory.
+    pub(super) memory_alarms: RefCell<BTreeSet<NodeId>>,
     /// The contents of deliveries that wait for their channel.
     pub(super) queued_deliveries: Rc<Budget>,
 }
@@ -81,6 +83,7 @@ impl Default for Room {
     fn default() -> Self {
         Self {
             messages: Cell::new(0),
+            memory_alarms: RefCell::default(),
             messages_max: Cell::new(u64::MAX),
             disk_is_low: Cell::new(false),
             others_are_low: Cell::new(false),
@@ -134,7 +137,7 @@ pub(crate) enum Shortage {
 }
 
 impl<P: Platform> Inner<P> {
-    fn contents(&self) -> u64 {
+    pub(super) fn contents(&self) -> u64 {
         self.room.messages.get() + self.pages.get().map_or(0, Pages::unwritten_bytes)
     }
 

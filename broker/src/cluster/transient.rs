@@ -79,6 +79,11 @@ impl Transient {
         changed
     }
 
+    /// The bytes of messages in the queues of this node.
+    pub(super) fn bytes_here(&self) -> u64 {
+        self.here.values().chain(self.departed.values()).map(|queue| queue.state.bytes_in_memory()).sum()
+    }
+
     /// All queues of this node.
     pub(super) fn all_here(&self) -> Vec<LocalQueue> {
         let local = |queue: &Here| LocalQueue {

@@ -23,6 +23,8 @@ pub(crate) struct NodeHeartbeat {
     pub receives_large: BTreeSet<NodeId>,
     /// False while the sender is drained, stopping, or waiting for a stalled disk.
     pub can_lead: bool,
+    /// See [`super::Host::has_memory_alarm`].
+    pub memory_alarm: bool,
 }
 
 /// The latest node heartbeat of each peer.
@@ -126,7 +128,7 @@ impl Contacts {
         let receives_from = self.peers.keys().copied().filter(|peer| self.silent_ticks(*peer) < self.timeout).collect();
         let reaches = self.reached().map(|(peer, _)| peer).collect();
         let receives_large = std::mem::take(&mut self.receives_large);
-        NodeHeartbeat { process: self.process, receives_from, reaches, receives_large, can_lead }
+        NodeHeartbeat { process: self.process, receives_from, reaches, receives_large, can_lead, memory_alarm: false }
     }
 }
 
@@ -145,8 +147,8 @@ mod tests {
             process: 7,
             receives_from: nodes(numbers),
             reaches: nodes(numbers),
-            receives_large: nodes(&[]),
             can_lead: true,
+            ..NodeHeartbeat::default()
         }
     }
 

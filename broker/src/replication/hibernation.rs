@@ -142,7 +142,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.contacts.tick();
         if self.ticks.is_multiple_of(self.config.heartbeat_ticks as u64) {
             let stalled = self.in_flight.front().is_some_and(|batch| batch.stalled);
-            let heartbeat = Frame::NodeHeartbeat(self.contacts.heartbeat(!stalled && self.host.can_lead()));
+            let heartbeat = self.contacts.heartbeat(!stalled && self.host.can_lead());
+            let heartbeat =
+                Frame::NodeHeartbeat(NodeHeartbeat { memory_alarm: self.host.has_memory_alarm(), ..heartbeat });
             for peer in self.host.members().into_iter().chain(self.host.removed()) {
                 if self.supports_hibernation(peer) {
                     self.links.send(peer, &heartbeat);
@@ -170,6 +172,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 }
             }
         }
+        self.host.peer_memory_alarm(from, heartbeat.memory_alarm);
         self.contacts.record(from, heartbeat);
     }
 

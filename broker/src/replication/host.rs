@@ -78,6 +78,14 @@ pub trait Host: 'static {
         true
     }
 
+    /// Whether other nodes should stop publishing to the transient queues of this node.
+    fn has_memory_alarm(&self) -> bool {
+        false
+    }
+
+    /// A peer has reported its [`Self::has_memory_alarm`].
+    fn peer_memory_alarm(&self, _peer: NodeId, _is_raised: bool) {}
+
     /// One tick has passed.
     fn tick(&self);
 }

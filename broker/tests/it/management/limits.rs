@@ -42,3 +42,33 @@ fn a_node_that_runs_but_turns_clients_away_needs_attention() {
         },
     );
 }
+
+#[test]
+fn a_full_transient_queue_blocks_the_publishers_of_other_nodes_until_it_is_purged() {
+    with_configured_cluster(
+        |config| config.clients.contents_max = 1 << 20,
+        async |cluster| {
+            let connect = async |node: u64| {
+                let stream = cluster.machine.connect_when_bound(&format!("n{node}:5672")).await;
+                let mut client = RawClient::login_with(stream, 0, &["connection.blocked"]).await;
+                client.open_channel(1).await;
+                client
+            };
+            let (mut owner, mut publisher) = (connect(2).await, connect(1).await);
+            let declare = queue::Declare { queue: "brief".into(), ..Default::default() };
+            owner.send(1, AMQPClass::Queue(queue::AMQPMethod::Declare(declare))).await;
+            owner.method(1).await;
+            for _ in 0..13 {
+                publisher
+                    .publish(1, basic::Publish { routing_key: "brief".into(), ..Default::default() }, &[0; 100_000])
+                    .await;
+                cluster.machine.sleep(Duration::from_millis(300)).await;
+            }
+            assert_eq!(cluster.get(2, "queues/%2F/brief").await["messages"], 11);
+            assert!(matches!(publisher.method(0).await, AMQPClass::Connection(connection::AMQPMethod::Blocked(_))));
+            cluster.ask(2, "DELETE /api/queues/%2F/brief/contents", &Json::Null).await;
+            cluster.machine.sleep(Duration::from_secs(1)).await;
+            assert_eq!(cluster.get(2, "queues/%2F/brief").await["messages"], 2);
+        },
+    );
+}
