@@ -112,7 +112,8 @@ struct Forwarder<'a, P: Platform> {
 }
 
 impl<P: Platform> Forwarder<'_, P> {
-    /// Sends as many letters of the round as memory and disks allow, and one at least. Returns the bytes they will write.
+    /// Sends as many letters of the round as memory and disks allow, and one at least. Returns the bytes they will
+    /// write.
     async fn send(&mut self, round: BTreeSet<MessageNumber>) -> u64 {
         let (cluster, channel) = (self.cluster, self.channel);
         let found = cluster.with_dead_letters(self.group, |name, to, queue| {

@@ -1,8 +1,8 @@
 //! What a client channel hears, in order, with messages that are on disk read back.
 //!
-//! A consumer that does not read its socket leaves its deliveries waiting here. They would keep their messages in memory
-//! after the queue has moved them to disk. So beyond a limit for the node, a delivery waits without its message, and
-//! fetches it from the queue when its turn comes.
+//! A consumer that does not read its socket leaves its deliveries waiting here. They would keep their messages in
+//! memory after the queue has moved them to disk. So beyond a limit for the node, a delivery waits without its message,
+//! and fetches it from the queue when its turn comes.
 
 use std::{future::Future, pin::Pin, rc::Rc};
 

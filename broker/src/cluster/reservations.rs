@@ -1,7 +1,7 @@
 //! Decides whether the copies of a message fit on the disks of all nodes.
 //!
-//! Every node stores every copy, so the smallest disk counts. After each measurement of its disk a node reports the free
-//! space, and the bytes that it has submitted and not applied. Between reports, nodes cannot see each other's
+//! Every node stores every copy, so the smallest disk counts. After each measurement of its disk a node reports the
+//! free space, and the bytes that it has submitted and not applied. Between reports, nodes cannot see each other's
 //! reservations, so each may only take its share of the space. For more, a node announces a claim and waits for
 //! [`CLAIM_DELAY`]. Of two claims that do not fit together, that of the node with the lower id goes first.
 

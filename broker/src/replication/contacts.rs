@@ -2,7 +2,8 @@
 //!
 //! The driver sends one heartbeat to each peer per Raft heartbeat interval, however many groups there are. It stands in
 //! for the heartbeats of hibernating groups ([`super::hibernation`]), and it reveals partial partitions
-//! ([`super::partial_partition`]). Time is counted in the driver's own ticks, so a paused node does not blame its peers.
+//! ([`super::partial_partition`]). Time is counted in the driver's own ticks, so a paused node does not blame its
+//! peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 

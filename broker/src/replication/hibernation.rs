@@ -1,12 +1,12 @@
 //! Idle Raft groups hibernate: they are not ticked, so they send no heartbeats and start no elections.
 //!
-//! The leader decides. Its group must have been idle for an election timeout, and every member that it reaches must have
-//! the whole log. It then sends [`HibernationMessage::Hibernate`] to the followers. From then on the node heartbeat
-//! ([`super::contacts`]) stands in for the group's heartbeats. The metadata group never hibernates.
+//! The leader decides. Its group must have been idle for an election timeout, and every member that it reaches must
+//! have the whole log. It then sends [`HibernationMessage::Hibernate`] to the followers. From then on the node
+//! heartbeat ([`super::contacts`]) stands in for the group's heartbeats. The metadata group never hibernates.
 //!
 //! A replica wakes at once for a command, a Raft message, or any change of its Raft state. A follower that wakes also
-//! wakes its leader. When a peer is lost, returns or restarts, the groups that depend on it are woken at a limited rate,
-//! so that thousands of idle groups do not delay the election of a busy one.
+//! wakes its leader. When a peer is lost, returns or restarts, the groups that depend on it are woken at a limited
+//! rate, so that thousands of idle groups do not delay the election of a busy one.
 //!
 //! Hibernation cannot affect safety: to Raft it is a clock that stands still. Either message may be lost, late or
 //! repeated, because an awake follower without heartbeats keeps waking its leader.
@@ -176,7 +176,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.contacts.record(from, heartbeat);
     }
 
-    /// Schedules the groups that `peer` leads, and the groups that this node leads, in which `peer` may have to catch up.
+    /// Schedules the groups that `peer` leads, and the groups that this node leads, in which `peer` may have to catch
+    /// up.
     pub(super) fn schedule_dependents(&mut self, peer: NodeId) {
         let forgets = self.platform.sabotaged(Sabotage::ReturnedNodeUnwoken);
         let sleeps_on = self.platform.sabotaged(Sabotage::LostLeaderUnnoticed);
@@ -230,7 +231,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Lets an idle leader hibernate, and lets a follower without heartbeats wake its leader. Called after the group's tick.
+    /// Lets an idle leader hibernate, and lets a follower without heartbeats wake its leader. Called after the group's
+    /// tick.
     pub(super) fn watch_idleness(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id).filter(|_| id != GroupId::META) else { return };
         group.activity.idle_ticks += 1;

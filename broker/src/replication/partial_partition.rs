@@ -1,7 +1,7 @@
 //! Moves leadership away from a node that has lost a peer which another node still reaches.
 //!
-//! Raft keeps such a leader, because it still has a majority. But a node serves its clients from its own replica, so the
-//! clients of the lost peer would get no confirm and no delivery until the link is back.
+//! Raft keeps such a leader, because it still has a majority. But a node serves its clients from its own replica, so
+//! the clients of the lost peer would get no confirm and no delivery until the link is back.
 //!
 //! The new leader must reach every node that the old one reaches, and one more. So no client loses service by the move,
 //! and leadership cannot move in a circle.

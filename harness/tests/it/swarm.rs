@@ -76,7 +76,14 @@ fn each_seed_has_a_random_part_of_all_faults_and_together_they_have_all() {
     let drawn: Vec<Scenario> = (1..=300).map(|seed| swarmed(scenario.clone(), seed)).collect();
     let all: BTreeSet<&str> = drawn.iter().flat_map(kinds).collect();
     let known: BTreeSet<&str> = SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
-    assert_eq!(&known - &all, BTreeSet::new(), "every kind is drawn by some seed");
+    let opt_in = BTreeSet::from(["lose-file", "back-up", "restore"]);
+    assert_eq!(&known - &all, opt_in, "every other kind is drawn by some seed");
+    let mut named = scenario.clone();
+    named.let_swarm();
+    named.swarm.as_mut().expect("it has one").faults =
+        opt_in.iter().filter_map(|name| SwarmKind::from_name(name)).collect();
+    let named: BTreeSet<&str> = (1..=30).flat_map(|seed| kinds(&named.clone().drawn_by_swarm(seed))).collect();
+    assert!(named.is_superset(&opt_in), "these are drawn if they are named: {named:?}");
     assert!(drawn.iter().all(|one| kinds(one).len() <= 2 * SwarmKind::ALL.len() / 3), "no seed has nearly all");
     assert!(drawn.iter().any(|one| kinds(one).len() <= 3), "some seeds have few");
     let counts: BTreeSet<usize> = drawn.iter().map(|one| one.steps.len()).collect();

@@ -257,10 +257,16 @@ impl Draw<'_> {
                 let bits = i64::from(self.rng.random_range(1..=16u8));
                 step(kind, from, None, table([("node", node.as_str().into()), ("bits", bits.into())]))
             }
+            Kind::LoseFile => step(kind, from, None, of(&node)),
+            Kind::BackUp | Kind::Restore => step(Kind::BackUp, from, None, of(&node)),
             _ => step(kind, from, Some(2_000), of(&node)),
         };
         let found = from + self.rng.random_range(2_000..4_000);
-        let crash = if self.rng.coin() { Kind::Kill } else { Kind::PowerLoss };
+        let crash = match kind {
+            Kind::BackUp | Kind::Restore => Kind::Restore,
+            _ if self.rng.coin() => Kind::Kill,
+            _ => Kind::PowerLoss,
+        };
         // The others have a leader before the node is back, whatever it has forgotten.
         vec![begins, step(crash, found, Some(3_000), of(&node)), wipe(found + 3_500, 1_000)]
     }
@@ -364,7 +370,9 @@ impl Draw<'_> {
             }
             Kind::IgnoreFlow => until(self.of_publisher([])),
             Kind::TransferLeader | Kind::Grow | Kind::Shrink => vec![step(kind, at, None, self.admin_action(kind))],
-            Kind::Wipe | Kind::BitRot | Kind::Misdirect => unreachable!("drawn apart, in a calm"),
+            Kind::Wipe | Kind::BitRot | Kind::Misdirect | Kind::LoseFile | Kind::BackUp | Kind::Restore => {
+                unreachable!("drawn apart, in a calm")
+            }
             Kind::AddMember | Kind::RemoveMember => unreachable!("drawn before"),
         }
     }

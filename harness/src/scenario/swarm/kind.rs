@@ -64,6 +64,9 @@ kinds! {
     RemoveMember "remove-member",
     ChannelClose "channel-close",
     IgnoreFlow "ignore-flow",
+    LoseFile "lose-file",
+    BackUp "back-up",
+    Restore "restore",
 }
 
 impl Kind {
@@ -85,7 +88,12 @@ impl Kind {
 
     /// Whether it takes from a node what the node had synced.
     pub(super) fn loses_data(self) -> bool {
-        matches!(self, Self::Wipe | Self::BitRot | Self::Misdirect)
+        matches!(self, Self::Wipe | Self::BitRot | Self::Misdirect) || self.is_opt_in()
+    }
+
+    /// Whether it is drawn only if `faults` names it. A larger default set would change what stored seeds draw.
+    pub(super) fn is_opt_in(self) -> bool {
+        matches!(self, Self::LoseFile | Self::BackUp | Self::Restore)
     }
 
     /// Whether it changes how many voters a queue has, and with it what the queue can do without.
@@ -126,7 +134,7 @@ impl Kind {
                     && !keeps(scenario, swarm, AdminAction::RemoveMember)
             }
             // Every group can do without one voter.
-            Self::Wipe | Self::BitRot | Self::Misdirect => scenario.queues.iter().all(|queue| queue.group_size > 2),
+            _ if self.loses_data() => scenario.queues.iter().all(|queue| queue.group_size > 2),
             _ => true,
         }
     }

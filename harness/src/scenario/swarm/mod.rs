@@ -57,7 +57,7 @@ impl Default for Swarm {
     fn default() -> Self {
         let millis = Duration::from_millis;
         Self {
-            faults: Kind::ALL.into_iter().collect(),
+            faults: Kind::ALL.into_iter().filter(|kind| !kind.is_opt_in()).collect(),
             intensity: 24.0,
             lasts: Spread { min: millis(100), max: millis(8_000) },
             weather: true,
