@@ -33,8 +33,10 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// The limits that all connections of a node share.
 #[derive(Clone)]
 pub(super) struct IntakeLimits {
-    /// Unfinished bodies and open transactions.
-    pub(super) unfinished: Rc<Budget>,
+    /// Unfinished bodies.
+    unfinished: Rc<Budget>,
+    /// Open transactions. They can stay open for long, so they must not take the memory of other publishers.
+    pub(super) transactions: Rc<Budget>,
     /// Complete requests that wait for their channel.
     waiting: Rc<Budget>,
     turn: Arc<Semaphore>,
@@ -49,6 +51,7 @@ impl IntakeLimits {
         Self {
             // One message of the largest size always fits.
             unfinished: Budget::new(config.contents_max.saturating_add(config.message_size_max)),
+            transactions: Budget::new(config.contents_max.saturating_add(config.message_size_max)),
             waiting: Budget::new(config.contents_max),
             turn: Arc::new(Semaphore::new(1)),
             turns_from_bytes: config.contents_max,
@@ -99,7 +102,7 @@ impl Intake {
         let needs_turn = unfinished.used() > *turns_from_bytes && self.bodies.used() > *exempt_bytes as u64;
         if needs_turn && self.had_turn && unfinished.is_exceeded() {
             let text = format!(
-                "unfinished messages and open transactions exceed this node's limit of {} bytes: send fewer large \
+                "unfinished messages exceed this node's limit of {} bytes: send fewer large \
                  messages at once, or raise --memory",
                 unfinished.limit()
             );

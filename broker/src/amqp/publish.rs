@@ -95,7 +95,7 @@ impl<P: Platform> Channel<P> {
     /// # Errors
     /// 406 beyond that limit.
     fn charge_transaction(&self, Routed { content, addressing, groups }: &mut Routed) -> Result<(), AmqpError> {
-        let (budget, meta) = (&self.parts.server.intake.unfinished, self.cluster().meta());
+        let (budget, meta) = (&self.parts.server.intake.transactions, self.cluster().meta());
         let queues = groups.iter().map(|group| meta.queue_of(*group).map_or(0, |(name, _)| name.len()));
         // A key counts twice: the header that names it is kept too.
         let keys = addressing.copies.iter().map(|key| 2 * key.len());
@@ -105,8 +105,7 @@ impl<P: Platform> Channel<P> {
             return Ok(());
         }
         let text = format!(
-            "open transactions and unfinished messages exceed this node's limit of {} bytes: commit more often, or \
-             raise --memory",
+            "open transactions exceed this node's limit of {} bytes: commit more often, or raise --memory",
             budget.limit()
         );
         Err(AmqpError::new(ReplyCode::PreconditionFailed, text))

@@ -72,6 +72,23 @@ async fn is_read(broker: &Broker, sending: impl Future<Output = ()>) -> bool {
 }
 
 #[test]
+fn an_open_transaction_does_not_take_the_memory_of_other_publishers() {
+    with_settings(large_messages, |broker| async move {
+        let (mut holder, mut other) = (broker.client_with_channel().await, broker.client_with_channel().await);
+        holder.declare(1, "q").await;
+        holder.send(1, AMQPClass::Tx(tx::AMQPMethod::Select(tx::Select {}))).await;
+        holder.method(1).await;
+        for _ in 0..5 {
+            holder.publish(1, to_queue("q"), &vec![0; MIB]).await;
+        }
+        holder.declare(1, "q").await;
+        other.select_confirms(1).await;
+        other.publish(1, to_queue("q"), &vec![0; 2 * MIB]).await;
+        assert_eq!(other.method(1).await, ack(1, false));
+    });
+}
+
+#[test]
 fn connections_take_turns_when_their_unfinished_bodies_exceed_the_memory() {
     with_settings(large_messages, |broker| async move {
         broker.client_with_channel().await.declare(1, "q").await;
