@@ -116,12 +116,14 @@ pub(super) struct Parser<'a> {
     rejected: BTreeSet<Object>,
     /// The default queue types that the file sets, by virtual host, including unsupported ones.
     default_types: BTreeMap<String, String>,
+    /// The index in `entries` of each queue and exchange.
+    declared: BTreeMap<Object, usize>,
 }
 
 impl<'a> Parser<'a> {
     pub(super) fn new(scope: Scope<'a>) -> Self {
-        let (entries, skipped, rejected, default_types) = Default::default();
-        Self { scope, entries, skipped, rejected, default_types }
+        let (entries, skipped, rejected, default_types, declared) = Default::default();
+        Self { scope, entries, skipped, rejected, default_types, declared }
     }
 
     pub(super) fn skip(&mut self, line: String) {
@@ -149,13 +151,29 @@ impl<'a> Parser<'a> {
             _ => {}
         }
         match self.change(list, &mut json) {
-            Ok(Some(change)) => self.entries.push(Entry { list, json, change }),
+            Ok(Some(change)) => self.push(Entry { list, json, change }),
             Ok(None) => {}
             Err(problem) => {
                 self.rejected.extend(Object::defined_by(list, &json));
                 self.skip(format!("{}: {}", label(list, &json).unwrap_or_else(position), problem.reason()));
             }
         }
+    }
+
+    /// Adds the entry, unless the file already declares its queue or exchange differently.
+    fn push(&mut self, entry: Entry) {
+        if let Some(object @ (Object::Queue(_) | Object::Exchange(_))) = entry.defines() {
+            let first = *self.declared.entry(object).or_insert(self.entries.len());
+            let conflicts = match (self.entries.get(first).map(|first| &first.change), &entry.change) {
+                (Some(Change::Queue { spec: first, .. }), Change::Queue { spec, .. }) => first != spec,
+                (Some(Change::Meta(first)), Change::Meta(declaration)) => first != declaration,
+                _ => false,
+            };
+            if conflicts {
+                return self.skip(entry.report("an earlier entry declares it with other settings"));
+            }
+        }
+        self.entries.push(entry);
     }
 
     /// `None` if the entry needs no change.
@@ -218,7 +236,12 @@ impl<'a> Parser<'a> {
     }
 
     fn queue(&self, vhost: &str, json: &mut Json) -> Result<Change, Answer> {
-        let full_name = full_name(vhost, &non_empty_name(json)?);
+        let name = non_empty_name(json)?;
+        // Exports contain durable queues that the broker has named.
+        if name.starts_with("amq.") && !name.starts_with("amq.gen-") {
+            return Err(Answer::bad_request("the prefix 'amq.' is reserved"));
+        }
+        let full_name = full_name(vhost, &name);
         let mut spec = QueueSpec {
             durable: flag(json, "durable", true)?,
             exclusive: false,

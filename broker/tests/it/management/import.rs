@@ -181,3 +181,16 @@ fn an_import_of_several_batches_is_complete_when_it_is_answered() {
         assert_eq!(bindings.as_array().map(Vec::len), Some(300));
     });
 }
+
+#[test]
+fn reserved_names_and_conflicting_duplicates_are_reported() {
+    with_cluster(async |cluster| {
+        let file = json!({
+            "queues": [{"name": "amq.foo"}, {"name": "q"}, {"name": "q"}, {"name": "q", "arguments": {"x-max-length": 1}}],
+            "exchanges": [{"name": "x", "type": "topic"}, {"name": "x", "type": "fanout"}],
+        });
+        let (_, answer) = cluster.ask(1, SKIP, &file).await;
+        let names: Vec<_> = lines(&answer["skipped"]).iter().filter_map(|line| line.split('\'').nth(1)).collect();
+        assert_eq!(names, ["x", "amq.foo", "q"], "{answer}");
+    });
+}
