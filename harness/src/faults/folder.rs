@@ -1,6 +1,6 @@
 //! Faults that change a node's data folder from outside: a deleted file, a backup and a restore.
 
-use warren::platform::NodeId;
+use warren::platform::{NodeId, Observation};
 
 use super::{holds::Thing, nemesis::Nemesis};
 use crate::history::{EventKind, NodeDown};
@@ -12,10 +12,22 @@ impl Nemesis {
                 let effect = self.holds.effect(fault);
                 effect.felt += 1;
                 effect.notes.push(format!("{node} lost {name}"));
-                self.missing_files.insert(*node);
+                self.missing_files.entry(*node).or_default().push(name);
             }
         }
         Vec::new()
+    }
+
+    /// Whether the node's last process gave a deleted file as the reason for its exit.
+    pub(super) fn exited_for_lost_file(&self, node: NodeId) -> bool {
+        let Some(files) = self.missing_files.get(&node) else { return false };
+        self.recorder.with(|history| {
+            let kinds = history.events.iter().rev().map(|event| &event.kind);
+            kinds.take_while(|kind| **kind != EventKind::NodeUp { node }).any(|kind| {
+                matches!(kind, EventKind::Observed { node: exited, observation: Observation::Fatal { reason } }
+                    if *exited == node && files.iter().any(|file| reason.contains(file)))
+            })
+        })
     }
 
     pub(super) fn back_up(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<Thing> {

@@ -57,8 +57,8 @@ pub struct Nemesis {
     watch: Watch,
     /// How many writes of each disk went astray.
     misdirected: BTreeMap<NodeId, u64>,
-    /// Nodes that have lost a file and have not exited since.
-    pub(super) missing_files: BTreeSet<NodeId>,
+    /// The files that faults have deleted on each node.
+    pub(super) missing_files: BTreeMap<NodeId, Vec<String>>,
     /// The latest copy of each node's data folder.
     pub(super) backups: BTreeMap<NodeId, FolderCopy>,
     pub(super) active: Vec<Active>,
@@ -113,7 +113,7 @@ impl Nemesis {
             awaiting,
             watch: Watch::default(),
             misdirected: BTreeMap::new(),
-            missing_files: BTreeSet::new(),
+            missing_files: BTreeMap::new(),
             backups: BTreeMap::new(),
             active: Vec::new(),
             holds,
@@ -223,7 +223,7 @@ impl Nemesis {
         let told = self.stopping.remove(&node);
         let how = if told.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
         // A missing file excuses an exit, but not a start with less data.
-        if told.is_none() && self.missing_files.remove(&node) {
+        if told.is_none() && self.exited_for_lost_file(node) {
             self.recorder.record(EventKind::SyncedDataLost { node });
         }
         self.recorder.record(EventKind::NodeDown { node, how });

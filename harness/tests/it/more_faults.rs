@@ -285,6 +285,15 @@ fn a_node_that_has_lost_a_log_segment_does_not_start_again() {
 }
 
 #[test]
+fn a_lost_file_does_not_excuse_an_exit_for_another_reason() {
+    let steps = r#"{ at = "1s", lose-file = { node = "n3", prefix = "peers" } },
+        { at = "2s", disk-error = { node = "n3", what = "sync" }, for = "1s" }"#;
+    let output = Play::of(steps).run();
+    assert!(output.record.faults[0].bit && exits(&output, 3));
+    assert!(!output.history.events.iter().any(|event| matches!(event.kind, EventKind::SyncedDataLost { .. })));
+}
+
+#[test]
 fn a_node_that_is_restored_from_a_backup_stops() {
     let restore = r#"{ at = "2s", restore = { node = "n3" }, for = "500ms" }"#;
     let output = Play::of(format!(r#"{{ at = "1s", back-up = {{ node = "n3" }} }}, {restore}"#).leak()).run();
