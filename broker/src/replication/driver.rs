@@ -260,6 +260,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if group.is_late_answer(&message) {
             return;
         }
+        if let Some(index) = forgetful::contradicted_index(&group.node, &message) {
+            return self.handle.disk_failed(crate::storage::StorageError::diverged(id, index, from));
+        }
         self.wake(id);
         if let Some(mut message) = self.await_pages(from, id, message) {
             self.admit_entries(id, &mut message);

@@ -43,3 +43,24 @@ pub(super) fn received(node: &mut RawNode<GroupLog>, message: &mut WireMessage) 
         _ => {}
     }
 }
+
+/// The index at which a current leader's log contradicts an entry that this node has committed.
+///
+/// That takes a majority that lost synced writes, for example by a restore. Raft would acknowledge the leader's entries
+/// without comparing them, and the replicas would diverge.
+pub(super) fn contradicted_index(node: &RawNode<GroupLog>, message: &WireMessage) -> Option<u64> {
+    let log = &node.raft.raft_log;
+    if message.kind != MessageKind::Append || message.term < node.raft.term {
+        return None;
+    }
+    let known_term = |index| log.term(index).ok().filter(|term| *term > 0);
+    let entries = message.entries.iter().map(|entry| (entry.index.0, entry.term.0));
+    let mut committed =
+        [(message.index, message.log_term)].into_iter().chain(entries).take_while(|(index, _)| *index <= log.committed);
+    let differs = |&(index, term): &(u64, u64)| match known_term(index) {
+        Some(own) => term > 0 && term != own,
+        // The entry is compacted. Terms never decrease along a log.
+        None => known_term(log.committed).is_some_and(|latest| term > latest),
+    };
+    committed.find(differs).map(|(index, _)| index)
+}

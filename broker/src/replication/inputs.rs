@@ -121,7 +121,10 @@ pub struct LogError(pub StorageError);
 
 impl fmt::Display for LogError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the write-ahead log failed: {}", self.0)
+        match &self.0 {
+            damage @ StorageError::Corrupt { .. } => damage.fmt(f),
+            error => write!(f, "the write-ahead log failed: {error}"),
+        }
     }
 }
 

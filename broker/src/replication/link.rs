@@ -422,8 +422,8 @@ impl Links {
                  nodes of the newer one, empty their data folders and start them again, and they join the older one",
                 hello.node, self.node
             )
-        } else if let Some(node) = self.find_rollback(hello.node, hello.starts) {
-            format!("{node} has lost data that it had synced, perhaps by a restore: start it on an empty folder")
+        } else if let Some(node) = self.find_rollback(hello.node, &hello.starts) {
+            format!("{node} has lost data that it had synced, perhaps by a restore: its own log names the remedy")
         } else {
             if kinship == Kinship::Forgotten {
                 let name = if let Belongs::To(name) = hello.belongs { Some(name) } else { None };
@@ -556,7 +556,7 @@ impl Links {
                     Frame::Propose { group, command } => driver.input(Input::Forwarded { group, command }),
                     Frame::NodeHeartbeat(heartbeat) => driver.input(Input::NodeHeartbeat { from, heartbeat }),
                     Frame::Hibernation { group, message } => driver.input(Input::Hibernation { from, group, message }),
-                    Frame::Synced(position) => self.starts.record(from, hello.starts, position),
+                    Frame::Synced(position) => self.starts.record(from, &hello.starts, position),
                     Frame::Mail { payload } => driver.input(Input::Mail { from, payload }),
                     Frame::PageWanted { group, place } => driver.input(Input::PageWanted { from, group, place }),
                     Frame::Page { group, place, contents, index } => {

@@ -410,7 +410,7 @@ impl Frame {
         let mut bytes = postcard::to_io(self, bytes).expect("plain structs in memory always encode");
         match self {
             Self::Hello(hello) => {
-                bytes = postcard::to_extend(&(hello.level, hello.starts), bytes).expect("numbers always encode")
+                bytes = postcard::to_extend(&(hello.level, &hello.starts), bytes).expect("numbers always encode")
             }
             Self::Ping { disk_is_low: true, .. } => bytes.push(1),
             Self::Ping { report: Some(report), .. } => {

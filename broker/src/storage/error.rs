@@ -13,8 +13,9 @@ pub enum StorageError {
     /// not start.
     #[error(
         "{file} is damaged{}: {detail}. This node has acknowledged that data as durable, so it cannot start without it. \
-         Put back the latest version, or move the folder away and start the node on an empty one: it then copies the \
-         data from the other nodes",
+         Put back the latest version. If a majority of the cluster runs without this node, you can instead move the \
+         folder away and start on an empty one: the node then copies their data. Otherwise keep the folder, and see \
+         docs/warren/damaged-data.md",
         if *offset > 0 { format!(" at byte {offset}") } else { String::new() }
     )]
     Corrupt { file: String, offset: u64, detail: String },
@@ -38,6 +39,15 @@ impl StorageError {
     /// A file is missing, or is not the version that was written last.
     pub(super) fn lost(file: &str, detail: &str) -> Self {
         Self::Corrupt { file: file.to_owned(), offset: 0, detail: detail.to_owned() }
+    }
+
+    /// The leader of `group` has another entry at an index that this node has committed.
+    pub(crate) fn diverged(group: GroupId, index: u64, leader: NodeId) -> Self {
+        let detail = format!(
+            "the leader {leader} lacks entry {index} of group {group}, which this node has committed. A majority has lost \
+             writes, perhaps by a restore, and this folder may hold their only copy"
+        );
+        Self::lost("the cluster's log", &detail)
     }
 
     pub(super) fn is_disk_full(&self) -> bool {

@@ -128,6 +128,82 @@ fn a_copy_from_the_latest_run_is_detected_by_peers_that_have_restarted_since() {
     });
 }
 
+async fn start_all(world: &World, disks: &[MemoryDisk], draws: u32) -> Vec<Process> {
+    let mut nodes = Vec::new();
+    for (node, disk) in NODES.into_iter().zip(disks) {
+        nodes.push(start(world, node, disk, draws).await.expect("the files belong together").0);
+    }
+    nodes
+}
+
+/// Runs the first nodes on `disks`, declares `queue`, and kills them.
+async fn run_and_declare(world: &World, disks: &[MemoryDisk], draws: u32, queue: &str) {
+    let nodes = start_all(world, disks, draws).await;
+    nodes[0].declare(queue).await;
+    nodes[0].platform.sleep(Duration::from_secs(1)).await;
+    nodes.iter().for_each(Process::kill);
+}
+
+/// Copies of three folders. The first `older` of them lack the queue `invoices`.
+async fn copies_of_two_ages(world: &World, older: usize) -> [MemoryDisk; 3] {
+    let mut disks = NODES.map(|_| MemoryDisk::default());
+    let nodes = start_all(world, &disks, 0).await;
+    nodes[2].declare("orders").await;
+    nodes[0].platform.sleep(Duration::from_secs(2)).await;
+    for disk in &mut disks[..older] {
+        *disk = copy(disk).await;
+    }
+    nodes[2].declare("invoices").await;
+    nodes[0].platform.sleep(Duration::from_secs(1)).await;
+    nodes.iter().for_each(Process::kill);
+    disks
+}
+
+#[test]
+fn a_restored_majority_is_detected_after_it_has_written_past_the_lost_position() {
+    simulate(async {
+        let world = World::default();
+        let disks = copies_of_two_ages(&world, 2).await;
+        run_and_declare(&world, &disks[..2], 1, "refunds").await;
+        start_all(&world, &disks, 2).await[2].platform.sleep(Duration::from_secs(10)).await;
+        for (disk, is_restored) in disks.iter().zip([true, true, false]) {
+            assert_eq!(disk.list().await.unwrap().contains(&"rolled-back".to_owned()), is_restored);
+        }
+    });
+}
+
+#[test]
+fn a_node_stops_when_its_leader_contradicts_a_committed_entry() {
+    simulate(async {
+        let world = World::default();
+        let disks = copies_of_two_ages(&world, 2).await;
+        disks[2].remove("peers").await.unwrap();
+        start_all(&world, &disks[..2], 1).await[0].declare("refunds").await;
+        let (newer, ended) = start(&world, NODES[2], &disks[2], 1).await.expect("the folder is intact");
+        tokio::select! {
+            biased;
+            reason = ended => assert!(reason.unwrap().starts_with("the cluster's log is damaged")),
+            () = newer.platform.sleep(Duration::from_secs(60)) => panic!("the replicas have diverged"),
+        }
+    });
+}
+
+#[test]
+fn a_bare_majority_of_copies_recovers_the_newest_of_them() {
+    simulate(async {
+        let world = World::default();
+        let mut disks = copies_of_two_ages(&world, 1).await;
+        disks[2] = MemoryDisk::default();
+        for disk in &disks[..2] {
+            disk.remove("peers").await.unwrap();
+        }
+        for node in start_all(&world, &disks, 1).await.iter().take(2) {
+            node.cluster.change_meta(MetaOperation::Barrier).await;
+            assert!(node.cluster.meta().queue("invoices").is_some());
+        }
+    });
+}
+
 async fn assert_stops_for_good(world: &World, older: &MemoryDisk) {
     let (restored, ended) = start(world, NODES[2], older, 2).await.expect("the files belong together");
     let reason = tokio::select! {
