@@ -29,7 +29,8 @@ pub(crate) const WIDER_POLICIES: u8 = 9;
 /// The first one where the folder has a manifest.
 pub(crate) const MANIFEST: u8 = 10;
 
-/// The first one where the metadata may have default queue types, or an operator policy with `overflow`.
+/// The first one where the metadata may have default queue types, an operator policy with `overflow`, or quorum queues
+/// with the defaults of RabbitMQ 4.
 pub(crate) const DEFAULT_QUEUE_TYPE: u8 = MANIFEST;
 
 /// The first one that only later programs know.

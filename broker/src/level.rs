@@ -42,5 +42,8 @@ pub(crate) const DEFAULT_QUEUE_TYPE: u32 = HIBERNATION;
 /// An operator policy can set `overflow`: older nodes would give it the lowest precedence.
 pub(crate) const OPERATOR_OVERFLOW: u32 = HIBERNATION;
 
+/// A quorum queue can have the defaults of RabbitMQ 4: older nodes would apply its log differently.
+pub(crate) const QUORUM_DEFAULTS: u32 = 6;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
 pub(crate) const OWN: u32 = HIBERNATION;

@@ -235,13 +235,7 @@ impl<P: Platform> Channel<P> {
         }
         let size = spec.group_size().unwrap_or(DEFAULT_GROUP_SIZE);
         let placement = self.meanwhile(async move { cluster.placement(size).await }).await;
-        let spec = self.cluster().meta().with_default_type(name, spec);
-        let spec = match self.parts.server.config.delivery_limit {
-            Some(limit) if self.cluster().all_have(level::DEFAULT_LIMIT) => {
-                spec.with_default_limit(limit, self.cluster().meta().policies(), split(name))
-            }
-            _ => spec,
-        };
+        let spec = self.cluster().with_defaults(name, spec, self.parts.server.config.delivery_limit);
         let declare = MetaOperation::DeclareQueue { name: name.to_string(), spec, placement };
         match self.change_meta(declare).await? {
             MetaOutcome::Queue { created, .. } => Ok(created),

@@ -134,7 +134,7 @@ impl<P: Platform> Inner<P> {
         }
         let mut pending = Pending::new(self.config.resend_after);
         pending.push(Operation::Begin, super::OPERATION_BYTES);
-        let state = QueueState::following(spec.into());
+        let state = QueueState::declared(spec);
         let queue = Queue { state, traffic: Traffic::default(), pending, told: BTreeSet::new(), ruled_by: None };
         self.queues.borrow_mut().insert(group, queue);
         self.driver.open(OpenGroup { group, name, members, campaign });

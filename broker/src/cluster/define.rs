@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 
 use super::Cluster;
 use crate::{
+    level,
     platform::{GroupId, Platform},
     replication::heard_lately,
     routing::{
-        DEFAULT_GROUP_SIZE, MetaOperation, MetaOutcome, Placement, QueueSpec, Refusal, place_around, waiting_queue,
+        DEFAULT_GROUP_SIZE, MetaOperation, MetaOutcome, Placement, QueueSpec, Refusal, place_around, split,
+        waiting_queue,
     },
 };
 
@@ -24,6 +26,18 @@ impl<P: Platform> Cluster<P> {
                 MetaOutcome::Missed => {}
                 _ => return Ok(()),
             }
+        }
+    }
+
+    /// The declaration of a new queue, with every default that all members support.
+    pub(crate) fn with_defaults(&self, name: &str, spec: &QueueSpec, delivery_limit: Option<u32>) -> QueueSpec {
+        let mut spec = self.meta().with_default_type(name, spec);
+        if self.supports(level::QUORUM_DEFAULTS) {
+            spec = spec.with_quorum_defaults();
+        }
+        match delivery_limit.filter(|_| self.supports(level::DEFAULT_LIMIT)) {
+            Some(limit) => spec.with_default_limit(limit, self.meta().policies(), split(name)),
+            None => spec,
         }
     }
 

@@ -39,6 +39,11 @@ impl<P: Platform> Cluster<P> {
         self.older_than(level).is_empty()
     }
 
+    /// Whether a feature of `level` can be used: all members have it, or the cluster already refuses older nodes.
+    pub(crate) fn supports(&self, level: u32) -> bool {
+        level <= self.inner.links.required() || self.all_have(level)
+    }
+
     /// # Errors
     /// If a member would not understand the operation.
     pub(crate) fn check_level(&self, operation: &MetaOperation) -> Result<(), Refusal> {

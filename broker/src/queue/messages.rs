@@ -12,6 +12,7 @@ use super::{
         Content, Draft, LONG_QUEUE_FACTOR, MESSAGE_OVERHEAD_BYTES, PAGE_BYTES, PAGES_OF_A_BACKLOG,
         PAGES_OF_A_LONG_QUEUE, Run, Spot, Write,
     },
+    two_priorities::{Head, Turn},
 };
 use crate::session::Session;
 
@@ -191,18 +192,32 @@ impl Messages {
         self.hash.value()
     }
 
-    /// Where the ready message stands that is next in line, and whether it is in a run.
+    /// The first ready message by strict priority, and whether it is in a run.
     fn next(&self) -> Option<(Place, bool)> {
         let ready = self.ready.first_key_value().map(|(place, _)| (*place, false));
         ready.into_iter().chain(self.runs.first_key_value().map(|(place, _)| (*place, true))).min()
     }
 
+    /// The ready message to serve in this turn, and whether it is in a run.
+    fn next_in(&self, turn: Turn) -> Option<(Place, bool)> {
+        const NORMAL: Place = (Reverse(0), 0, MessageNumber(0));
+        let first = self.next()?;
+        if turn == Turn::Strict || first.0 >= NORMAL {
+            return Some(first);
+        }
+        let ready = self.ready.range(NORMAL..).next().map(|(place, _)| (*place, false));
+        let normal = ready.into_iter().chain(self.runs.range(NORMAL..).next().map(|(place, _)| (*place, true))).min();
+        let is_requeued = |place| self.ready.get(&place).is_some_and(|item| item.count > 0);
+        let head = |place: Place| Head { number: place.2, is_requeued: is_requeued(place) };
+        normal.filter(|normal| turn.serves_normal(head(normal.0), head(first.0))).or(Some(first))
+    }
+
     /// The ready message that is next in line.
-    pub(super) fn first(&self) -> Option<(MessageNumber, Terms)> {
-        let (place, paged) = self.next()?;
+    pub(super) fn first(&self, turn: Turn) -> Option<(MessageNumber, Terms)> {
+        let (place, paged) = self.next_in(turn)?;
         let terms = match paged {
-            true => self.runs.first_key_value()?.1.first_terms()?,
-            false => self.ready.first_key_value()?.1.terms,
+            true => self.runs.get(&place)?.first_terms()?,
+            false => self.ready.get(&place)?.terms,
         };
         Some((place.2, terms))
     }
@@ -237,8 +252,8 @@ impl Messages {
     }
 
     /// Takes out the ready message that is next in line.
-    pub(super) fn take_ready(&mut self) -> Option<(MessageNumber, Item)> {
-        let (place, paged) = self.next()?;
+    pub(super) fn take_ready(&mut self, turn: Turn) -> Option<(MessageNumber, Item)> {
+        let (place, paged) = self.next_in(turn)?;
         self.take_at(place, paged)
     }
 
@@ -280,15 +295,15 @@ impl Messages {
     }
 
     /// The same; or, which is a planted bug, one that was never put back, if there is one.
-    pub(super) fn take_next(&mut self, new_first: bool) -> Option<(MessageNumber, Item)> {
+    pub(super) fn take_next(&mut self, turn: Turn, new_first: bool) -> Option<(MessageNumber, Item)> {
         if !new_first {
-            return self.take_ready();
+            return self.take_ready(turn);
         }
         let new = self.ready.iter().find(|(_, item)| item.count == 0).map(|(place, _)| (*place, false));
         let paged = self.runs.first_key_value().map(|(place, _)| (*place, true));
         match new.into_iter().chain(paged).min() {
             Some((place, paged)) => self.take_at(place, paged),
-            None => self.take_ready(),
+            None => self.take_ready(turn),
         }
     }
 

@@ -21,6 +21,7 @@ mod rules;
 mod snapshot;
 mod state;
 mod tamper;
+mod two_priorities;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

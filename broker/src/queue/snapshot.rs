@@ -294,6 +294,7 @@ impl<M> Saved<M> {
             now: 0,
             rules: Rules::default(),
             ruled: self.ruled,
+            two_priorities: false,
             planted: None,
         })
     }

@@ -35,6 +35,8 @@ pub struct QueueState {
     pub(super) rules: Rules,
     /// The arguments behind `rules`, once they are others than the queue began with.
     pub(super) ruled: Option<Arguments>,
+    /// The queue has a normal and a high priority. This comes from the declaration, and is not in snapshots.
+    pub(super) two_priorities: bool,
     /// It was deleted, and the metadata is about to follow.
     pub(super) ended: bool,
     /// When it was last used, in its own time. Kept only where that ends the queue some day.
@@ -57,7 +59,7 @@ impl QueueState {
     pub(crate) fn replace(&mut self, state: Self) {
         let first = std::mem::take(&mut self.rules);
         let rules = state.ruled.as_ref().map_or_else(|| first.clone(), |arguments| first.with(arguments));
-        *self = Self { rules, ..state };
+        *self = Self { rules, two_priorities: self.two_priorities, ..state };
         self.consumers.serves_single(self.rules.single_active);
         self.messages.order_by_time(self.rules.waits());
     }
@@ -210,7 +212,7 @@ impl QueueState {
 
     /// When something will happen by itself, in milliseconds: a command is needed then.
     pub fn due_at(&self) -> Option<u64> {
-        let expires = self.messages.first().and_then(|(_, terms)| terms.expires_at);
+        let expires = self.messages.first(self.turn()).and_then(|(_, terms)| terms.expires_at);
         let unused =
             self.rules.expires.filter(|_| self.consumer_count() == 0).map(|after| self.used_at.saturating_add(after));
         if self.ended { None } else { expires.into_iter().chain(unused).min() }
@@ -407,7 +409,7 @@ impl QueueState {
             true => Some(ttl.unwrap_or(0)),
             false => ttl.into_iter().chain(self.rules.ttl).min(),
         };
-        let priority = priority.min(self.rules.priority_max);
+        let priority = self.effective_priority(priority);
         let terms = Terms { expires_at: ttl.map(|ttl| self.now.saturating_add(ttl)), priority };
         let refused = self.rules.overflow != Overflow::DropHead && self.is_full(message.body.len() as u64);
         if refused && (self.rules.overflow == Overflow::Reject || self.has(Sabotage::OverflowUnlettered)) {
@@ -442,7 +444,7 @@ impl QueueState {
 
     fn get(&mut self, channel: ChannelKey, sequence: u64, acks: Acks, effects: &mut Vec<Effect>) -> Outcome {
         self.used();
-        let delivery = self.messages.take_ready().map(|(number, item)| {
+        let delivery = self.messages.take_ready(self.turn()).map(|(number, item)| {
             let delivery = item.delivery(number);
             self.hand_over(number, item, channel, Taker::Get { sequence }, acks, effects);
             delivery
@@ -554,7 +556,9 @@ impl QueueState {
             if !self.has(Sabotage::ExpiredServed) {
                 self.drop_expired(fresh, effects);
             }
-            let Some((number, item)) = self.messages.take_next(self.has(Sabotage::RequeueAtEnd)) else { return };
+            let Some((number, item)) = self.messages.take_next(self.turn(), self.has(Sabotage::RequeueAtEnd)) else {
+                return;
+            };
             let next = self.consumers.serve_next(self.has(Sabotage::TurnForgotten));
             let (to, acks) = next.expect("someone in line has credit");
             let delivery = item.delivery(number);

@@ -133,6 +133,7 @@ impl MetaOperation {
             Self::Access(AccessChange::User { user: Some(user), .. }) => user.level(),
             Self::SetPolicy { key, policy: Some(policy) } => policy.level(key.operator),
             Self::SetDefaultQueueType { .. } => crate::level::DEFAULT_QUEUE_TYPE,
+            Self::DeclareQueue { spec, .. } if spec.has_quorum_defaults() => crate::level::QUORUM_DEFAULTS,
             _ => 0,
         }
     }

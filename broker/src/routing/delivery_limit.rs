@@ -4,7 +4,7 @@
 //! replicas agree on it, and a queue that began without one never gets one by an upgrade. It counts only while the
 //! queue has a dead-letter exchange: a confirmed message is not dropped by a limit that nobody asked for.
 
-use super::{Arguments, Policies, QueueSpec, Value, queue::is_quorum};
+use super::{Arguments, Policies, QueueSpec, Value, queue::is_quorum, quorum_defaults};
 
 /// A negative one is none.
 pub(crate) const DELIVERY_LIMIT: &str = "x-delivery-limit";
@@ -31,6 +31,7 @@ impl QueueSpec {
     /// The arguments as the client gave them.
     pub(crate) fn declared_arguments(&self) -> Arguments {
         let mut arguments = self.arguments.clone();
+        arguments.retain(|name, _| !quorum_defaults::FLAGS.contains(&name.as_str()));
         if arguments.remove(DEFAULT).is_some() {
             arguments.remove(DELIVERY_LIMIT);
         }

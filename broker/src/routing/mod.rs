@@ -15,6 +15,7 @@ mod placement;
 mod policy;
 mod queue;
 mod queue_type;
+mod quorum_defaults;
 mod refusal;
 mod route;
 mod rules;

@@ -1,6 +1,6 @@
 //! What an argument of a queue may say, whether a declaration or a policy does.
 
-use super::{GROUP_SIZE, SINGLE_ACTIVE, Value, delay::WAITS_FOR, delivery_limit};
+use super::{GROUP_SIZE, SINGLE_ACTIVE, Value, delay::WAITS_FOR, delivery_limit, quorum_defaults};
 
 /// Ten years in milliseconds: what RabbitMQ allows.
 pub(crate) const TIME_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
@@ -67,6 +67,7 @@ const ABSENT: [&str; 8] = [
 /// change nothing, as in RabbitMQ.
 pub(crate) fn means_something(name: &str) -> bool {
     [WAITS_FOR, delivery_limit::DEFAULT].contains(&name)
+        || quorum_defaults::FLAGS.contains(&name)
         || ABSENT.contains(&name)
         || OF_QUEUES.iter().any(|(known, _)| *known == name)
 }

@@ -55,6 +55,7 @@ pub struct MetaState {
     bound: BTreeMap<Destination, BTreeSet<String>>,
     /// The queues that live and go with a session.
     transient: BTreeMap<Session, BTreeSet<String>>,
+    queues_with_quorum_defaults: usize,
     /// A wrapping sum of a hash for each exchange, binding and queue.
     hash: u64,
 
@@ -95,6 +96,7 @@ impl MetaState {
             names: BTreeMap::new(),
             bound: BTreeMap::new(),
             transient: BTreeMap::new(),
+            queues_with_quorum_defaults: 0,
             hash: 0,
             orphans: Vec::new(),
             planted: None,
@@ -272,7 +274,8 @@ impl MetaState {
     /// What a node must understand to have this metadata: see [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         let of_vhosts = if self.quorum_vhosts.is_empty() { 0 } else { crate::level::DEFAULT_QUEUE_TYPE };
-        self.access.level().max(self.policies.level()).max(of_vhosts)
+        let of_queues = if self.queues_with_quorum_defaults == 0 { 0 } else { crate::level::QUORUM_DEFAULTS };
+        self.access.level().max(self.policies.level()).max(of_vhosts).max(of_queues)
     }
 
     /// A hash of the whole state: equal on all replicas at the same applied index. Costs no more with many queues than
@@ -477,6 +480,7 @@ impl MetaState {
 
     fn insert_queue(&mut self, name: &str, queue: QueueRecord) {
         self.hash = self.hash.wrapping_add(hash_of(&(Kind::Queue, name, &queue)));
+        self.queues_with_quorum_defaults += usize::from(queue.spec.has_quorum_defaults());
         self.names.insert(queue.group, name.to_owned());
         if let Some(session) = queue.session() {
             self.transient.entry(session).or_default().insert(name.to_owned());
@@ -488,6 +492,7 @@ impl MetaState {
     fn remove_queue(&mut self, name: &str) -> Option<GroupId> {
         let queue = self.queues.remove(name)?;
         self.hash = self.hash.wrapping_sub(hash_of(&(Kind::Queue, name, &queue)));
+        self.queues_with_quorum_defaults -= usize::from(queue.spec.has_quorum_defaults());
         self.names.remove(&queue.group);
         self.begun_with.remove(&queue.group);
         if let Some(session) = queue.session()

@@ -104,7 +104,7 @@ impl Entry {
                 return cluster.change(MetaOperation::Access(AccessChange::User { name: name.clone(), user })).await;
             }
             Change::Queue { full_name, spec } => {
-                let spec = cluster.meta().with_default_type(full_name, spec);
+                let spec = cluster.with_defaults(full_name, spec, None);
                 let result = cluster.define_queue(full_name, &spec).await;
                 (result, cluster.meta().queue(full_name).is_some())
             }

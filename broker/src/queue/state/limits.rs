@@ -21,11 +21,11 @@ impl QueueState {
 
     /// Gives up what is too old, from the front on: who stands behind a younger one waits, as in RabbitMQ.
     pub(super) fn drop_expired(&mut self, spared: Option<MessageNumber>, effects: &mut Vec<Effect>) {
-        while let Some((number, terms)) = self.messages.first()
+        while let Some((number, terms)) = self.messages.first(self.turn())
             && terms.expires_at.is_some_and(|at| at <= self.now)
             && spared != Some(number)
             && !self.ended
-            && let Some((number, item)) = self.messages.take_ready()
+            && let Some((number, item)) = self.messages.take_ready(self.turn())
         {
             self.give_up(number, item, Reason::Expired, effects);
         }
@@ -45,7 +45,7 @@ impl QueueState {
         while (self.rules.length_max.is_some_and(|most| self.ready_count() > most)
             || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() > most))
             && self.rules.overflow == Overflow::DropHead
-            && let Some((number, item)) = self.messages.take_ready()
+            && let Some((number, item)) = self.messages.take_ready(self.turn())
         {
             self.give_up(number, item, Reason::Length, effects);
             if self.has(Sabotage::SurplusStays) {

@@ -7,7 +7,11 @@ use bytes::Bytes;
 use proptest::{collection::vec, option::of, prelude::*};
 
 use super::*;
-use crate::{platform::NodeId, queue::DeadLetters, routing::Value};
+use crate::{
+    platform::NodeId,
+    queue::DeadLetters,
+    routing::{QueueSpec, Value},
+};
 
 const SESSION: Session = Session { node: NodeId(1), incarnation: 1 };
 
@@ -344,4 +348,45 @@ fn what_a_consumer_holds_keeps_a_queue_with_replicas_from_being_empty() {
         bench.state.has_ended()
     };
     assert_eq!((ends(true), ends(false)), (true, false));
+}
+
+fn quorum(priority_max: Option<i64>) -> QueueSpec {
+    let mut arguments = Arguments::from([("x-queue-type".to_owned(), Value::text("quorum"))]);
+    arguments.extend(priority_max.map(|max| ("x-max-priority".to_owned(), Value::Integer(max))));
+    QueueSpec { arguments, ..QueueSpec::default() }
+}
+
+fn with_mixed_priorities(spec: &QueueSpec) -> Bench {
+    let mut bench = Bench { state: QueueState::declared(spec), next: 1 };
+    bench.run(0, [0, 4, 5, 9, 5, 9, 5, 5, 5, 0].map(|priority| publish(None, priority)).into());
+    bench
+}
+
+/// Gets messages, and restores the queue from a snapshot before each.
+fn take(bench: &mut Bench, count: usize) -> Vec<u64> {
+    let next = |_| {
+        bench.state.replace(QueueState::restore(&bench.state.snapshot()).expect("its own snapshot"));
+        got(&bench.outcome(0, get()))
+    };
+    (0..count).filter_map(next).collect()
+}
+
+#[test]
+fn only_a_new_quorum_queue_without_a_maximum_serves_two_priorities_in_turns() {
+    for (spec, order) in [
+        (quorum(None).with_quorum_defaults(), [3, 4, 1, 5, 6, 2, 7, 8, 9, 10]),
+        (quorum(Some(9)).with_quorum_defaults(), [4, 6, 3, 5, 7, 8, 9, 2, 1, 10]),
+        (quorum(Some(0)).with_quorum_defaults(), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]),
+        (quorum(None), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10]),
+    ] {
+        assert_eq!(take(&mut with_mixed_priorities(&spec), 10), order, "{spec:?}");
+    }
+}
+
+#[test]
+fn requeued_messages_of_both_priorities_come_first_and_use_no_turn() {
+    let mut bench = with_mixed_priorities(&quorum(None).with_quorum_defaults());
+    assert_eq!(take(&mut bench, 3), [3, 4, 1]);
+    bench.run(0, vec![settle(&[1, 4], Settle::Requeue)]);
+    assert_eq!(take(&mut bench, 5), [1, 4, 5, 6, 2]);
 }
