@@ -63,11 +63,15 @@ const ABSENT: [&str; 8] = [
     "x-cache-persistence",
 ];
 
+/// The prefix of RabbitMQ 4.3's arguments for delayed redelivery, which Warren does not implement.
+const DELAYED_RETRY: &str = "x-delayed-retry-";
+
 /// Whether an argument of a declaration says something about the queue. All others are the application's own, and
 /// change nothing, as in RabbitMQ.
 pub(crate) fn means_something(name: &str) -> bool {
     [WAITS_FOR, delivery_limit::DEFAULT].contains(&name)
         || quorum_defaults::FLAGS.contains(&name)
+        || name.starts_with(DELAYED_RETRY)
         || ABSENT.contains(&name)
         || OF_QUEUES.iter().any(|(known, _)| *known == name)
 }
