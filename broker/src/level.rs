@@ -45,5 +45,8 @@ pub(crate) const OPERATOR_OVERFLOW: u32 = HIBERNATION;
 /// A quorum queue can have the defaults of RabbitMQ 4: older nodes would apply its log differently.
 pub(crate) const QUORUM_DEFAULTS: u32 = 6;
 
+/// A stored message can have a header that marks its `x-death` as a client's: older nodes would deliver that header.
+pub(crate) const REPUBLISHED: u32 = 6;
+
 /// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
 pub(crate) const OWN: u32 = HIBERNATION;

@@ -56,12 +56,12 @@ def check_no_route(cluster):
 
 
 def check_count(cluster):
-    """The count in x-death goes on from what a client publishes again, in whichever width."""
+    """The count in x-death restarts when a client publishes the message again, as in RabbitMQ 4."""
     channel = cluster.connect("n2").channel()
     expiring(channel, "wait", "fanout", {"retry": {}})
     deaths = [{"queue": "wait", "reason": "expired", "count": 4}]
     channel.basic_publish("", "wait", b"", pika.BasicProperties(headers={"x-death": deaths}))
-    assert headers(channel, "retry")["x-death"][0]["count"] == 5
+    assert headers(channel, "retry")["x-death"][0]["count"] == 1
 
 
 def check_blind_copies(cluster):

@@ -15,7 +15,7 @@ use super::{
     content::Content,
     delay,
     error::{AmqpError, ReplyCode},
-    x_death::without,
+    x_death::{DEATHS, REPUBLISHED, without},
 };
 use crate::routing::{Arguments, TIME_MAX};
 
@@ -41,6 +41,8 @@ pub(super) struct Addressing {
     pub(super) priority: u8,
     /// How long a delayed exchange is to keep the message, in milliseconds.
     pub(super) delay: Option<u64>,
+    /// The publisher sent an `x-death` header.
+    pub(super) is_republished: bool,
 }
 
 impl Addressing {
@@ -66,7 +68,15 @@ impl Addressing {
             let open = without(headers, BLIND_COPIES);
             content.properties = codec::encode_properties(&properties.clone().with_headers(open));
         }
-        Ok(Self { with_headers, wants_direct_reply, copies, ttl, priority, delay })
+        Ok(Self {
+            with_headers,
+            wants_direct_reply,
+            copies,
+            ttl,
+            priority,
+            delay,
+            is_republished: headers.contains_key(DEATHS),
+        })
     }
 
     fn parsed(&self) -> Option<BasicProperties> {
@@ -107,13 +117,14 @@ impl Addressing {
 }
 
 /// Stored properties as their recipients may see them.
-pub(super) fn without_blind_copies(stored: Bytes) -> Bytes {
-    // The name as a table has it: most properties need not be parsed.
-    if stored.windows(4).any(|bytes| bytes == b"\x03BCC")
+pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
+    // Each name begins with its length in a table. Most properties have neither, and need not be parsed.
+    if stored.windows(4).any(|bytes| bytes == b"\x03BCC" || bytes == b"\x14x-w")
         && let Ok(properties) = codec::decode_properties(&stored)
-        && let Some(headers) = properties.headers().as_ref().filter(|headers| headers.contains_key(BLIND_COPIES))
+        && let Some(headers) = properties.headers()
+        && (headers.contains_key(BLIND_COPIES) || headers.contains_key(REPUBLISHED))
     {
-        let open = without(headers, BLIND_COPIES);
+        let open = without(&without(headers, BLIND_COPIES), REPUBLISHED);
         return codec::encode_properties(&properties.with_headers(open));
     }
     stored

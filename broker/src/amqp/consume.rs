@@ -10,7 +10,7 @@ use amq_protocol::{
 use bytes::Bytes;
 
 use super::{
-    addressing::without_blind_copies,
+    addressing::without_hidden_headers,
     arguments::integer,
     channel::{Channel, QueueGone},
     codec,
@@ -437,7 +437,7 @@ impl<P: Platform> Channel<P> {
         }
         let mut properties = properties_of(delivery, self.cluster().platform().sabotaged(Sabotage::RedeliveredBare));
         if !self.cluster().platform().sabotaged(Sabotage::BccShown) {
-            properties = without_blind_copies(properties);
+            properties = without_hidden_headers(properties);
         }
         let method = AMQPClass::Basic(method);
         self.parts.outgoing.content(self.parts.number, &method, &properties, &delivery.message.body);

@@ -18,6 +18,7 @@ use super::{
     error::{AmqpError, ReplyCode},
     tally::Counted,
     tamper,
+    x_death::mark_republished,
 };
 use crate::{
     cluster::{Shortage, is_private},
@@ -143,6 +144,9 @@ impl<P: Platform> Channel<P> {
         if groups.is_empty() && publish.mandatory {
             // Before its confirm, as the client expects.
             self.give_back(publish, &content);
+        }
+        if addressing.is_republished && self.cluster().supports(level::REPUBLISHED) {
+            content.properties = mark_republished(content.properties);
         }
         let bytes = content.bytes() + exchange.len() + routing_key.len();
         let message = Message {

@@ -1,4 +1,7 @@
-//! A dead letter as it goes to its next queue, with its story in `x-death`, as RabbitMQ writes it.
+//! A dead letter as it goes to its next queue, with its story in `x-death`, as RabbitMQ 4 writes it.
+//!
+//! An `x-death` header that a client publishes is delivered unchanged, but is not interpreted: the first dead-lettering
+//! replaces it.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -6,6 +9,7 @@ use amq_protocol::{
     protocol::BasicProperties,
     types::{AMQPValue, FieldArray, FieldTable},
 };
+use bytes::Bytes;
 
 use super::{
     addressing::{BLIND_COPIES, copies},
@@ -14,7 +18,10 @@ use super::{
 };
 use crate::queue::{DeadLetter, DeadLetters, Message, Reason};
 
-const DEATHS: &str = "x-death";
+pub(super) const DEATHS: &str = "x-death";
+
+/// Marks a stored message whose `x-death` came from its publisher. Consumers do not see this header.
+pub(super) const REPUBLISHED: &str = "x-warren-republished";
 
 /// A message for the next queue, and where it has been.
 pub(super) struct Forwarded {
@@ -42,12 +49,17 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     let mut keys = vec![message.routing_key.clone()];
     keys.extend(open_copies);
 
+    if headers.contains_key(REPUBLISHED) {
+        headers = without(&without(&headers, REPUBLISHED), DEATHS);
+    }
+    let mut deaths = deaths_of(&headers);
     let mut death = FieldTable::default();
     let reason = name_of(*reason);
     for (name, value) in [("reason", reason), ("queue", queue), ("exchange", &message.exchange)] {
         death.insert(name.into(), string(value));
+        headers.insert(format!("x-last-death-{name}").into(), string(value));
         let first = format!("x-first-death-{name}");
-        if !headers.contains_key(&first) {
+        if deaths.is_empty() || !headers.contains_key(&first) {
             headers.insert(first.into(), string(value));
         }
     }
@@ -58,7 +70,6 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     if let Some(expiration) = properties.expiration() {
         death.insert("original-expiration".into(), string(expiration.as_str()));
     }
-    let mut deaths = deaths_of(&headers);
     // The same queue for the same reason is one entry, the latest at the front.
     let earlier = deaths.iter().position(|known| whence(known) == whence(&death)).map(|at| deaths.remove(at));
     let count = earlier.as_ref().map_or(0, count_of).saturating_add(1);
@@ -84,6 +95,14 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     };
     let rejected = reason == name_of(Reason::Rejected);
     Some(Forwarded { deaths, rejected, ..Forwarded::plain(message, to.exchange.clone(), keys, None) })
+}
+
+/// Adds the header [`REPUBLISHED`] to encoded properties.
+pub(super) fn mark_republished(published: Bytes) -> Bytes {
+    let Ok(properties) = codec::decode_properties(&published) else { return published };
+    let mut headers = properties.headers().clone().unwrap_or_default();
+    headers.insert(REPUBLISHED.into(), AMQPValue::Boolean(true));
+    codec::encode_properties(&properties.with_headers(headers))
 }
 
 impl Forwarded {
@@ -191,10 +210,8 @@ fn without_expiration(from: &BasicProperties) -> BasicProperties {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
-    use crate::queue::MessageNumber;
+    use crate::{amqp::addressing::without_hidden_headers, queue::MessageNumber};
 
     fn letter(message: Message, reason: Reason) -> DeadLetter {
         DeadLetter { number: MessageNumber(1), message, reason, paged: None }
@@ -236,6 +253,26 @@ mod tests {
         assert_eq!(entries, [entry("work", "expired", 2), entry("work", "rejected", 1), entry("wait", "expired", 1)]);
         assert_eq!(text(&headers.inner()["x-first-death-queue"]).as_deref(), Some("work"));
         assert_eq!(deaths_of(&headers)[0].inner()["original-expiration"], string("500"));
+    }
+
+    #[test]
+    fn republishing_restarts_the_history() {
+        let expire = |message, queue| {
+            forward(&letter(message, Reason::Expired), queue, &to("dlx", None), 1).expect("well formed")
+        };
+        let first_and_last = |message: &Message| {
+            let properties = codec::decode_properties(&message.properties).expect("well formed");
+            let headers = properties.headers().clone().expect("some");
+            ["x-first-death-queue", "x-last-death-queue"].map(|name| text(&headers.inner()[name]).expect("a text"))
+        };
+        let received = expire(expire(published(), "a").message, "b").message;
+        assert_eq!(first_and_last(&received), ["a", "b"]);
+        let properties = mark_republished(received.properties.clone());
+        assert_eq!(without_hidden_headers(properties.clone()), received.properties);
+        let again = expire(Message { properties, ..received }, "b");
+        assert_eq!(again.deaths.iter().map(count_of).collect::<Vec<_>>(), [1]);
+        assert!(!again.is_in_circles("a"));
+        assert_eq!(first_and_last(&expire(again.message, "c").message), ["b", "c"]);
     }
 
     #[test]
