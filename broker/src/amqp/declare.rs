@@ -14,12 +14,11 @@ use super::{
 };
 use crate::{
     cluster::GENERATED,
-    level,
     platform::{GroupId, Platform, Sabotage},
     queue::{Operation, Outcome},
     routing::{
         Binding, DEFAULT_GROUP_SIZE, Destination, FullName, Home, MetaOperation, MetaOutcome, Named, QueueRecord,
-        QueueSpec, Refusal, Right, Value, split,
+        QueueSpec, Refusal, Right, Value,
     },
 };
 

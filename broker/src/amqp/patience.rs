@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     platform::{GroupId, Platform, Sabotage},
-    routing::{Arguments, CONSUMER_TIMEOUT, Policies, QueueRecord, Value, split},
+    routing::{Arguments, Policies, QueueRecord, split},
 };
 
 /// The longest from one look to the next.
@@ -41,9 +41,7 @@ struct Source {
 impl Source {
     /// The lowest that the declaration and policies say.
     fn timeout(&self, vhost: &str, policies: &Policies) -> Option<Duration> {
-        let own = self.declared.get(CONSUMER_TIMEOUT).and_then(Value::as_integer);
-        let lowest = policies.numbers(vhost, &self.name, &self.declared, CONSUMER_TIMEOUT).chain(own).min()?;
-        Some(Duration::from_millis(lowest.unsigned_abs()))
+        policies.consumer_timeout(vhost, &self.name, &self.declared)
     }
 }
 

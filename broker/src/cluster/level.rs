@@ -6,6 +6,7 @@ use super::Cluster;
 use crate::{
     level,
     platform::{NodeId, Platform, Sabotage},
+    replication::heard_lately,
     routing::{Hashing, MetaOperation, Refusal, User},
 };
 
@@ -27,6 +28,13 @@ impl<P: Platform> Cluster<P> {
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
         let joined = || self.meta().joined().find(|(other, _)| *other == node).map(|(_, address)| address.to_owned());
         self.inner.links.address(node).or_else(joined)
+    }
+
+    /// The number of members that have connected to this node and sent a message recently, including this node.
+    pub(crate) fn online_count(&self) -> usize {
+        let (own, links) = (self.platform().node(), &self.inner.links);
+        let is_online = |node: &NodeId| *node == own || links.level(*node).is_some() && heard_lately(links, *node);
+        self.nodes().into_iter().filter(is_online).count()
     }
 
     /// Nodes that belong to another cluster of the same founders.

@@ -36,8 +36,17 @@ impl<P: Platform> Management<P> {
                 if self.connection(name).await?["user"] != asked.by.user && !asked.by.is_administrator() {
                     return Err(Answer::not_authorised("Not administrator user"));
                 }
-                let reason = asked.query.get("reason").map_or("closed by an operator", String::as_str);
-                self.close_connection(name, reason).await
+                self.close_connection(name, close_reason(asked)).await
+            }
+            ("DELETE", ["connections", "username", user]) => {
+                if *user != asked.by.user && !asked.by.is_administrator() {
+                    return Err(Answer::not_authorised("Not administrator user"));
+                }
+                for name in self.connections_of(user).await.iter().filter_map(|it| it["name"].as_str()) {
+                    // The client may have closed the connection meanwhile.
+                    self.close_connection(name, close_reason(asked)).await.ok();
+                }
+                Ok(Answer::status(StatusCode::NO_CONTENT))
             }
             ("POST", ["nodes", name, service @ ("drain" | "revive")]) => self.drain(name, *service == "drain").await,
             // For `warren ctl`; over HTTP whoami says as much.
@@ -95,6 +104,7 @@ impl<P: Platform> Management<P> {
             ["nodes", "here"] => Ok(Answer::json(&self.facts().await)),
             ["nodes", name] => found(self.nodes().await.into_iter().find(|node| node["name"] == name)),
             ["queues"] => list(self.queues(None, None).await),
+            ["queues", name @ "detailed"] if self.check_vhost(name).is_err() => list(self.queues(None, None).await),
             ["queues", vhost] => {
                 self.check_vhost(vhost)?;
                 list(self.queues(Some(vhost), None).await)
@@ -140,12 +150,16 @@ impl<P: Platform> Management<P> {
             }
             ["connections"] => list(self.connections().await),
             ["connections", name] => visible(Some(self.connection(name).await?)),
+            ["connections", "username", user] => list(self.connections_of(user).await),
             ["connections", name, "channels"] => {
                 visible(Some(self.connection(name).await?))?;
                 list(self.channels().await.into_iter().filter(|it| it["connection_details"]["name"] == name).collect())
             }
             ["vhosts", name, "connections"] => {
                 list(self.connections().await.into_iter().filter(|it| it["vhost"] == name).collect())
+            }
+            ["vhosts", name, "channels"] => {
+                list(self.channels().await.into_iter().filter(|it| it["vhost"] == name).collect())
             }
             ["channels"] => list(self.channels().await),
             ["channels", name] => visible(self.channels().await.into_iter().find(|it| it["name"] == name)),
@@ -200,6 +214,8 @@ impl<P: Platform> Management<P> {
                 "feature-flags" | "parameters" | "global-parameters" | "vhost-limits" | "user-limits" | "extensions",
                 ..,
             ] => list(Vec::new()),
+            // Warren deprecates no feature.
+            ["deprecated-features", ..] => list(Vec::new()),
             ["definitions"] => Ok(Answer::json(&self.definitions(None))),
             ["definitions", vhost] => {
                 self.check_vhost(vhost)?;
@@ -217,9 +233,17 @@ impl<P: Platform> Management<P> {
         self.connections().await.into_iter().find(|it| it["name"] == name).ok_or_else(Answer::not_found)
     }
 
+    async fn connections_of(&self, user: &str) -> Vec<serde_json::Value> {
+        self.connections().await.into_iter().filter(|it| it["user"] == user).collect()
+    }
+
     pub(super) fn check_vhost(&self, name: &str) -> Result<(), Answer> {
         if self.cluster.meta().has_vhost(name) { Ok(()) } else { Err(Answer::not_found()) }
     }
+}
+
+fn close_reason(asked: &Asked) -> &str {
+    asked.query.get("reason").map_or("closed by an operator", String::as_str)
 }
 
 fn policy_key(kind: &str, vhost: &str, name: &str) -> PolicyKey {

@@ -9,7 +9,7 @@ use crate::{
     cluster::{ChannelStatus, ConnectionStatus, ConsumerName},
     operator::{Reply, Request},
     platform::{NodeId, Platform},
-    routing::{QueueRecord, split},
+    routing::{Arguments, QueueRecord, split},
 };
 
 impl<P: Platform> Management<P> {
@@ -25,13 +25,18 @@ impl<P: Platform> Management<P> {
         self.of_clients(|node, it| {
             let (peer, host) = it.name.split_once(" -> ").unwrap_or((&it.name, ""));
             let ((peer_host, peer_port), (host, port)) = (address(peer), address(host));
+            let mut properties = json!({"product": it.library});
+            // rabbitmqadmin v2 accepts a missing name, but not a null.
+            if let Some(name) = &it.client_name {
+                properties["connection_name"] = json!(name);
+            }
             vec![json!({
                 "name": it.name, "user_provided_name": it.client_name, "node": node.to_string(), "vhost": it.vhost,
                 "user": it.user, "protocol": "AMQP 0-9-1", "state": if it.blocked { "blocked" } else { "running" },
                 "channels": it.channels.len(), "channel_max": it.channel_max, "frame_max": it.frame_max,
                 "timeout": it.heartbeat, "connected_at": wall.saturating_sub(it.age).as_millis() as u64,
                 "peer_host": peer_host, "peer_port": peer_port, "host": host, "port": port, "type": "network",
-                "client_properties": {"product": it.library, "connection_name": it.client_name},
+                "client_properties": properties,
             })]
         })
         .await
@@ -55,11 +60,20 @@ impl<P: Platform> Management<P> {
                     "exclusive": it.exclusive, "prefetch_count": it.prefetch, "active": !waits,
                     "activity_status": if waits { "waiting" } else { "up" }, "arguments": {},
                     "channel_details": details(node, connection, of),
+                    "consumer_timeout": self.consumer_timeout_ms(&it.queue),
                 })
             };
             all.map(item).collect()
         })
         .await
+    }
+
+    /// The timeout from the queue's declaration or policies, or else this node's. 0 means none.
+    fn consumer_timeout_ms(&self, queue: &str) -> u64 {
+        let (meta, (vhost, name), none) = (self.cluster.meta(), split(queue), Arguments::new());
+        let declared = meta.queue(queue).map_or(&none, |queue| &queue.spec.arguments);
+        let timeout = meta.policies().consumer_timeout(vhost, name, declared);
+        timeout.unwrap_or(self.server.config.consumer_timeout).as_millis() as u64
     }
 
     /// Those that are not served yet, over all nodes that can tell.
@@ -85,24 +99,31 @@ impl<P: Platform> Management<P> {
 }
 
 fn channel(node: NodeId, connection: &ConnectionStatus, it: &ChannelStatus) -> Json {
+    let (peer_host, peer_port) = peer(connection);
     json!({
         "name": name(connection, it), "number": it.number, "node": node.to_string(), "vhost": connection.vhost,
         "user": connection.user, "state": "running", "confirm": it.confirms, "transactional": it.transactional,
         "prefetch_count": it.prefetch, "global_prefetch_count": it.prefetch_shared,
         "messages_unacknowledged": it.unacked, "messages_unconfirmed": it.unconfirmed,
-        "consumer_count": it.consumers.len(), "connection_details": {"name": connection.name},
+        "consumer_count": it.consumers.len(),
+        "connection_details": {"name": connection.name, "peer_host": peer_host, "peer_port": peer_port},
     })
 }
 
 fn details(node: NodeId, connection: &ConnectionStatus, it: &ChannelStatus) -> Json {
+    let (peer_host, peer_port) = peer(connection);
     json!({
         "name": name(connection, it), "number": it.number, "node": node.to_string(), "user": connection.user,
-        "connection_name": connection.name,
+        "connection_name": connection.name, "peer_host": peer_host, "peer_port": peer_port,
     })
 }
 
 fn name(connection: &ConnectionStatus, channel: &ChannelStatus) -> String {
     format!("{} ({})", connection.name, channel.number)
+}
+
+fn peer(connection: &ConnectionStatus) -> (&str, u16) {
+    address(connection.name.split(" -> ").next().unwrap_or_default())
 }
 
 fn address(text: &str) -> (&str, u16) {

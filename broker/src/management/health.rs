@@ -5,7 +5,10 @@ use std::time::Duration;
 use hyper::StatusCode;
 use serde_json::{Value as Json, json};
 
-use super::{Management, answer::Answer, authority::Authority, objects::has_nobody_to_spare, request::Asked, values};
+use super::{
+    Management, answer::Answer, authority::Authority, objects::has_nobody_to_spare, probes::affected_queue,
+    request::Asked, values,
+};
 use crate::{
     cluster::Shortage,
     platform::{GroupId, NodeId, Platform},
@@ -41,25 +44,24 @@ impl<P: Platform> Management<P> {
         let shortage = self.cluster.shortage(self.server.config.contents_alarm());
         match check {
             ["alarms" | "local-alarms"] if let Some(shortage) = shortage => {
-                let resource = match shortage {
-                    Shortage::Memory => "memory",
-                    Shortage::Disk => "disk",
-                    Shortage::Veto => "older cluster",
-                };
-                Ok(failed("There are alarms in effect in the cluster", &json!({"alarms": [{"resource": resource}]})))
+                let alarms = self.alarms(shortage).await;
+                Ok(failed("There are alarms in effect in the cluster", &json!({"alarms": alarms})))
             }
-            ["virtual-hosts" | "protocol-listener", ..] if !self.server.is_open() => {
-                Ok(failed("this node does not accept clients", &json!({})))
+            ["protocol-listener", protocol] if !self.server.is_open() => {
+                Ok(failed("this node does not accept clients", &json!({"missing": protocol, "protocols": []})))
             }
+            ["virtual-hosts"] if !self.server.is_open() => Ok(failed("this node does not accept clients", &json!({}))),
             ["alarms" | "local-alarms" | "virtual-hosts" | "node-is-mirror-sync-critical"] => ok(),
             ["port-listener", port] if self.server.is_open() && ports().any(|open| open.to_string() == *port) => ok(),
             ["port-listener", port] => {
-                Ok(failed("No active listener", &json!({"missing": port, "ports": ports().collect::<Vec<_>>()})))
+                let missing = port.parse::<u16>().map_or_else(|_| json!(port), Json::from);
+                Ok(failed("No active listener", &json!({"missing": missing, "ports": ports().collect::<Vec<_>>()})))
             }
-            ["protocol-listener", "amqp" | "amqp091"] => ok(),
+            ["protocol-listener", names] if names.split(',').all(|name| matches!(name, "amqp" | "amqp091")) => ok(),
             ["protocol-listener", protocol] => {
                 Ok(failed("No active listener", &json!({"missing": protocol, "protocols": ["amqp"]})))
             }
+            ["quorum-queues-without-elected-leaders", scope @ ..] => self.check_leaders(by, scope).await,
             ["commits"] => Ok(self.check_commits(by).await),
             ["local-commits"] => Ok(self.check_local_commits(by).await),
             ["certificate-expiration", within, unit] => self.check_certificates(within, unit),
@@ -75,8 +77,25 @@ impl<P: Platform> Management<P> {
                     &json!({"queues": critical}),
                 ))
             }
-            _ => Err(Answer::not_found()),
+            _ => self.probe(check).ok_or_else(Answer::not_found),
         }
+    }
+
+    /// The alarms behind a shortage. A low disk on any node blocks the publishers of this one.
+    async fn alarms(&self, shortage: Shortage) -> Vec<Json> {
+        let mut nodes = Vec::new();
+        let resource = match shortage {
+            Shortage::Memory => "memory",
+            Shortage::Disk => {
+                nodes.extend(self.view().await.reports.values().filter(|it| it.disk_is_low).map(|it| it.node));
+                "disk"
+            }
+            Shortage::Veto => "older cluster",
+        };
+        if nodes.is_empty() {
+            nodes.push(self.cluster.session().node);
+        }
+        nodes.iter().map(|node| json!({"node": node.to_string(), "resource": resource})).collect()
     }
 
     /// Whether the certificates that clients meet here last that much longer.
@@ -110,11 +129,7 @@ impl<P: Platform> Management<P> {
         };
         let needed =
             |queue: &&Json| queue["type"] == "quorum" && online(queue, own) && has_nobody_to_spare(queue, nodes);
-        queues
-            .iter()
-            .filter(needed)
-            .map(|queue| json!({"name": queue["name"], "virtual_host": queue["vhost"], "type": "quorum"}))
-            .collect()
+        queues.iter().filter(needed).map(affected_queue).collect()
     }
 
     /// Publishes a message and gets it back.

@@ -26,6 +26,7 @@ mod metrics;
 mod objects;
 mod overview;
 mod policies;
+mod probes;
 mod rates;
 mod rebalance;
 mod request;

@@ -154,8 +154,10 @@ impl<P: Platform> Management<P> {
             all.entry(queue["vhost"].as_str().unwrap_or_default()).or_default().push(queue);
         }
         let vhost = |name: &str| {
-            let about = json!({"name": name, "tracing": false, "description": "", "tags": [], "cluster_state": {}});
-            let about = values::extended(about, &json!({"default_queue_type": meta.default_queue_type(name).name()}));
+            let kind = meta.default_queue_type(name).name();
+            let metadata = json!({"description": "", "tags": [], "default_queue_type": kind});
+            let about = json!({"name": name, "tracing": false, "cluster_state": {}, "metadata": metadata});
+            let about = values::extended(about, &metadata);
             values::extended(about, &rates::sum(all.remove(name).into_iter().flatten()))
         };
         meta.vhosts().map(vhost).collect()

@@ -73,6 +73,6 @@ fn node(node: NodeId, report: Option<&NodeReport>, config: &AmqpConfig) -> Json 
         "message_bytes": report.contents, "message_bytes_limit": config.contents_max,
         "disk_free_alarm": report.disk_is_low, "partitions": [],
         "rates_mode": "basic", "version": report.version, "connections": report.connections.len(),
-        "connection_created": report.connections_total,
+        "connection_created": report.connections_total, "rabbitmq_version": RABBITMQ_VERSION,
     })
 }

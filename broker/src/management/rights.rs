@@ -28,9 +28,14 @@ enum Role {
 /// Handlers also apply the user's configure, write and read permissions, and filter lists by [`Authority::sees`].
 const ROUTES: &[(&str, Role, &str)] = &[
     ("GET", Anyone, "metrics metrics/per-object health/live health/ready"),
+    ("GET", Anyone, "api/health/checks/is-in-service api/health/checks/ready-to-serve-clients"),
+    ("GET", Anyone, "api/health/checks/below-node-connection-limit api/health/checks/reached-target-cluster-size"),
     ("GET", Login, "/ console.css console.js"),
     ("GET", Management, "api/overview api/whoami api/cluster-name api/extensions api/feature-flags api/vhosts"),
     ("GET", Management, "api/health/checks/.. api/healthchecks/node api/aliveness-test/<permitted>"),
+    ("GET", Management, "api/queues/detailed api/vhosts/<visible>/channels"),
+    ("GET", Management, "api/deprecated-features api/deprecated-features/used"),
+    ("GET DELETE", Management, "api/connections/username/*"),
     ("GET", Management, "api/queues api/queues/<visible> api/queues/<visible>/* api/queues/<visible>/*/bindings"),
     ("GET", Management, "api/exchanges api/exchanges/<visible> api/exchanges/<visible>/*"),
     ("GET", Management, "api/exchanges/<visible>/*/bindings/*"),

@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, PoisonError},
+    time::Duration,
 };
 
 use fancy_regex::Regex;
@@ -10,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    ALTERNATE_EXCHANGE, Arguments, Refusal, Value,
+    ALTERNATE_EXCHANGE, Arguments, CONSUMER_TIMEOUT, Refusal, Value,
     delivery_limit::DELIVERY_LIMIT,
     full_name,
     pattern::{compile_pattern, needs_rewriting},
@@ -255,6 +256,13 @@ impl Policies {
             None => arguments.remove(DELIVERY_LIMIT),
         };
         arguments
+    }
+
+    /// The lowest consumer timeout in a queue's declaration and policies.
+    pub(crate) fn consumer_timeout(&self, vhost: &str, name: &str, declared: &Arguments) -> Option<Duration> {
+        let own = declared.get(CONSUMER_TIMEOUT).and_then(Value::as_integer);
+        let lowest = self.numbers(vhost, name, declared, CONSUMER_TIMEOUT).chain(own).min()?;
+        Some(Duration::from_millis(lowest.unsigned_abs()))
     }
 
     /// What the policies of a queue say in place of an `argument` that is a number.

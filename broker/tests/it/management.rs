@@ -4,6 +4,7 @@ mod commit_check;
 mod import;
 mod limits;
 mod patterns;
+mod rabbitmq_4;
 mod rights;
 mod startup_import;
 mod tenants;

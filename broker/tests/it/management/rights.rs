@@ -24,14 +24,8 @@ PATCH queues/home-vhost/q => 404 404 404 404 404 404 404 404"#;
 /// Warren's answer, given RabbitMQ's. `docs/warren/http-rights.md` explains the differences.
 fn expected<'a>(request: &str, user: &str, recorded: &'a str) -> &'a str {
     let is = |prefixes: &[&str]| prefixes.iter().any(|prefix| request.starts_with(prefix));
-    let missing_check = is(&["is-in", "ready-to", "below-", "quorum-queues"]
-        .map(|it| format!("GET health/checks/{it}"))
-        .each_ref()
-        .map(String::as_str));
     let is_parameter = ["parameters", "-limits", "cluster-name"].iter().any(|kind| request.contains(kind));
     match recorded {
-        _ if missing_check && USERS[..2].contains(&user) => "401",
-        _ if missing_check => "404",
         "401" => "401",
         "500" => "404",
         _ if request == "GET queues/missing" && user != "administrator" => "401",

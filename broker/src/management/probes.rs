@@ -1,0 +1,71 @@
+//! The health checks that RabbitMQ 4 added for load balancers and the Kubernetes operator.
+
+use serde_json::{Value as Json, json};
+
+use super::{Management, answer::Answer, authority::Authority, health::failed};
+use crate::{
+    platform::Platform,
+    routing::{MatchBudget, Named, compile_pattern, full_name, is_found},
+};
+
+impl<P: Platform> Management<P> {
+    /// Most of these checks need no login, so they read only local state. `None` for an unknown check.
+    pub(super) fn probe(&self, check: &[&str]) -> Option<Answer> {
+        let (connections, connections_max) = self.server.seats();
+        Some(match check {
+            ["below-node-connection-limit" | "ready-to-serve-clients"] if connections >= connections_max => {
+                failed("node connection limit is reached", &json!({"connections": connections}))
+            }
+            ["below-node-connection-limit"] => passed(),
+            ["is-in-service" | "ready-to-serve-clients"] => self.health("ready"),
+            ["reached-target-cluster-size"] => {
+                let (online, target) = (self.cluster.online_count(), self.cluster.nodes().len());
+                let reason = format!("target cluster size not reached: {online} of {target} nodes are online");
+                if online < target { failed(&reason, &json!({"online": online, "target": target})) } else { passed() }
+            }
+            ["metadata-store", "initialized"] | ["metadata-store", "initialized", "with-data"] => {
+                match self.cluster.meta().cluster() {
+                    Some(_) => passed(),
+                    None => failed("this node has not received the cluster's metadata yet", &json!({})),
+                }
+            }
+            _ => return None,
+        })
+    }
+
+    /// Fails if a replicated queue that the user can see has no leader. `scope` is the rest of the path.
+    pub(super) async fn check_leaders(&self, by: &Authority, scope: &[&str]) -> Result<Answer, Answer> {
+        let (vhost, pattern) = match *scope {
+            ["all-vhosts"] => (None, ""),
+            ["all-vhosts", "pattern", pattern] => (None, pattern),
+            ["vhost", vhost] => (Some(vhost), ""),
+            ["vhost", vhost, "pattern", pattern] => (Some(vhost), pattern),
+            _ => return Err(Answer::not_found()),
+        };
+        let pattern = compile_pattern(pattern)
+            .map_err(|error| Answer::bad_request(format!("the pattern is not a regular expression: {error}")))?;
+        let mut queues = self.queues(vhost, None).await;
+        queues.retain(|queue| queue["leader"].is_null() && by.sees(queue, self.cluster.meta().access()));
+        let budget = MatchBudget::for_one_request();
+        queues.retain(|it| !budget.is_spent() && it["name"].as_str().is_some_and(|name| is_found(&pattern, name)));
+        if budget.is_spent() {
+            return Err(Answer::bad_request("the pattern is too costly to match: use a simpler one"));
+        }
+        if queues.is_empty() {
+            return Ok(passed());
+        }
+        let queues: Vec<Json> = queues.iter().map(affected_queue).collect();
+        Ok(failed("Detected quorum queues without an elected leader", &json!({"queues": queues})))
+    }
+}
+
+/// A replicated queue as a failed check lists it.
+pub(super) fn affected_queue(queue: &Json) -> Json {
+    let [vhost, name] = ["vhost", "name"].map(|field| queue[field].as_str().unwrap_or_default());
+    let readable_name = format!("queue {}", Named(&full_name(vhost, name)));
+    json!({"name": name, "readable_name": readable_name, "virtual_host": vhost, "type": "quorum"})
+}
+
+fn passed() -> Answer {
+    Answer::json(&json!({"status": "ok"}))
+}
