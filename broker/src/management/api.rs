@@ -150,6 +150,9 @@ impl<P: Platform> Management<P> {
             }
             ["connections"] => list(self.connections().await),
             ["connections", name] => visible(Some(self.connection(name).await?)),
+            ["connections", "username", user] if user != asked.by.user && !asked.by.monitors() => {
+                Err(Answer::not_authorised("Not monitor user"))
+            }
             ["connections", "username", user] => list(self.connections_of(user).await),
             ["connections", name, "channels"] => {
                 visible(Some(self.connection(name).await?))?;

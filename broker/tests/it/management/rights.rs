@@ -28,6 +28,8 @@ fn expected<'a>(request: &str, user: &str, recorded: &'a str) -> &'a str {
     match recorded {
         "401" => "401",
         "500" => "404",
+        // The recording had connections of all users. This test connects one user at a time.
+        _ if request == "GET connections/username/management" && user != "management" => "ok",
         _ if request == "GET queues/missing" && user != "administrator" => "401",
         _ if is_parameter && is(&["PUT", "DELETE"]) => "400",
         _ if is(&["GET vhost-limits/foreign"]) && user != "administrator" => "401",
