@@ -62,18 +62,30 @@ TERRAFORM = [
 ]
 
 
-def answer(port, method, path, body, fields):
-    """Status, place of what was made, and of the answer what the tool reads."""
+def without_classic_type(item):
+    """RabbitMQ 4 adds this argument to a queue that was declared without a type. Warren does not."""
+    return {name: value for name, value in item.items() if (name, value) != ("x-queue-type", "classic")}
+
+
+def send(port, method, path, body=None):
+    """Status, headers and body."""
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(f"http://127.0.0.1:{port}/api/{path}", data, method=method)
     request.add_header("Authorization", "Basic " + base64.b64encode(b"guest:guest").decode())
     request.add_header("Content-Type", "application/json")
     try:
         with urllib.request.urlopen(request, timeout=30) as response:
-            status, headers, text = response.status, response.headers, response.read()
+            return response.status, response.headers, response.read()
     except urllib.error.HTTPError as error:
-        return error.code
-    found = json.loads(text) if fields else None
+        return error.code, error.headers, error.read()
+
+
+def answer(port, method, path, body, fields):
+    """Status, place of what was made, and of the answer what the tool reads."""
+    status, headers, text = send(port, method, path, body)
+    if status >= 400:
+        return status
+    found = json.loads(text, object_hook=without_classic_type) if fields else None
 
     def read(item):
         return {field: item.get(field) for field in fields}

@@ -25,6 +25,7 @@ from selenium.webdriver.chrome.service import Service
 from selenium.webdriver.common.by import By
 
 from ports import free_ports
+from rabbitmq_home import admin_command
 
 NODES = ("n1", "n2", "n3")
 PATIENCE = 30
@@ -83,7 +84,7 @@ class Cluster:
 
 
 def rabbitmqadmin(cluster, node, *arguments, fails=False):
-    command = ["rabbitmqadmin", "--host", "127.0.0.1", "--port", str(cluster.http[node]), *arguments]
+    command = [*admin_command(), "--host", "127.0.0.1", "--port", str(cluster.http[node]), *arguments]
     done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
     assert (done.returncode != 0) == fails, f"{arguments}: {done.stdout}{done.stderr}"
     return done.stdout + done.stderr

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs a node as people run RabbitMQ: with its own rabbitmqadmin, and in a browser. Needs rabbitmqadmin (Debian:
-# rabbitmq-server), chromium and chromedriver; selenium comes from PyPI, into a virtual environment under target/.
+# Runs a node as people run RabbitMQ: with its own rabbitmqadmin, and in a browser. Needs RabbitMQ 4.2.5 in
+# RABBITMQ_HOME, chromium and chromedriver; selenium comes from PyPI, into a virtual environment under target/.
 # Usage: broker/tests/management.sh [WARREN_BINARY] (default: target/debug/warren)
 # SCREENSHOTS=DIR in the environment leaves pictures of what was seen.
 set -eu

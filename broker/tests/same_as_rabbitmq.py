@@ -2,7 +2,7 @@
 """One node of Warren and one of RabbitMQ, asked the same: by rabbitmqadmin, by a client with few rights, and as people's
 tools ask.
 
-Every answer must be the same to the letter. Needs rabbitmq-server and rabbitmqadmin (Debian: rabbitmq-server). Uses
+Every answer must be the same to the letter. Needs RabbitMQ 4.2.5 in RABBITMQ_HOME, and its Erlang in PATH. Uses
 free loopback ports and a temporary folder; stops only what it started.
 
 Usage: broker/tests/with_pika.sh same_as_rabbitmq.py [WARREN_BINARY]
@@ -19,14 +19,16 @@ import time
 
 import pika
 
-from http_calls import KEDA, TERRAFORM, answer
+import rabbitmq_4
+from http_calls import KEDA, TERRAFORM, answer, send, without_classic_type
 from ports import free_ports
+from rabbitmq_home import admin_command, server_command
 
-RABBITMQ = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 PATIENCE = 120
 # RabbitMQ counts what is in its queues every five seconds unless told otherwise.
 COUNTED = 30
 
+GUEST = ("guest", "guest")
 APP = ("app", "secret")
 STRANGER = ("stranger", "secret")
 
@@ -105,14 +107,14 @@ class Broker:
         sys.exit(f"no broker after {PATIENCE} s")
 
     def admin(self, words):
-        command = ["rabbitmqadmin", "--host", "127.0.0.1", "--port", str(self.http), *words.split(" ")]
+        command = [*admin_command(), "--host", "127.0.0.1", "--port", str(self.http), *words.split(" ")]
         done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
         return f"{done.stdout}{done.stderr}".strip()
 
     def definitions(self, folder):
         file = folder / f"{self.http}.json"
         assert "Exported" in self.admin(f"export {file}")
-        definitions = json.loads(file.read_text())
+        definitions = json.loads(file.read_text(), object_hook=without_classic_type)
         own = ("rabbit_version", "rabbitmq_version", "product_name", "product_version", "global_parameters")
         for name in own:
             definitions.pop(name, None)
@@ -124,9 +126,9 @@ class Broker:
             definitions[name] = [item for item in definitions[name] if item[field] != "guest"]
         return {name: sorted(items, key=lambda item: json.dumps(item, sort_keys=True)) for name, items in definitions.items()}
 
-    def connect(self, user):
+    def connect(self, user, vhost="/"):
         credentials = pika.PlainCredentials(*user)
-        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.amqp, credentials=credentials))
+        return pika.BlockingConnection(pika.ConnectionParameters("127.0.0.1", self.amqp, vhost, credentials))
 
 
 def warren(binary, folder):
@@ -141,12 +143,13 @@ def warren(binary, folder):
 
 def rabbitmq(folder):
     """RabbitMQ, and the program by which Erlang's nodes find each other."""
+    command = server_command()
     amqp, http, nodes, mapper = free_ports(4)
     data = folder / "rabbitmq"
     data.mkdir()
     (data / "rabbitmq.conf").write_text(
         f"listeners.tcp.1 = 127.0.0.1:{amqp}\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = {http}\n"
-        "log.console = false\n"
+        "log.console = false\ncollect_statistics_interval = 500\n"
     )
     (data / "plugins").write_text("[rabbitmq_management].\n")
     environment = {
@@ -162,7 +165,7 @@ def rabbitmq(folder):
     }  # fmt: skip
     names = subprocess.Popen(["epmd", "-port", str(mapper), "-address", "127.0.0.1"], stdout=subprocess.DEVNULL)
     quiet = {"stdin": subprocess.PIPE, "stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-    return Broker([RABBITMQ], amqp, http, env=environment, **quiet), names
+    return Broker(command, amqp, http, env=environment, **quiet), names
 
 
 def refusal(action):
@@ -205,6 +208,29 @@ def of_client(broker):
     said["enter without a permission"] = refusal(lambda: broker.connect(STRANGER))
     said["a wrong password"] = refusal(lambda: broker.connect((APP[0], "wrong")))
     return said
+
+
+def compare_rabbitmq_4(brokers, compare):
+    def observe(broker, behaviour):
+        with broker.connect(GUEST, rabbitmq_4.VHOST) as connection:
+            channel = connection.channel()
+            channel.confirm_delivery()
+            return behaviour(channel)
+
+    def types(broker, path, fields):
+        return rabbitmq_4.field_types(json.loads(send(broker.http, "GET", path)[2]), fields)
+
+    for call in rabbitmq_4.DEFAULT_QUEUE_TYPE + rabbitmq_4.HEALTH_CHECKS:
+        compare(f"{call[0]} {call[1]}", lambda broker: answer(broker.http, *call), COUNTED if call[0] == "GET" else 0)
+    for behaviour in rabbitmq_4.BEHAVIOURS:
+        compare(behaviour.__name__, lambda broker: observe(broker, behaviour))
+    connections = [broker.connect(GUEST, rabbitmq_4.VHOST) for broker in brokers]
+    for connection in connections:
+        connection.channel().basic_consume("plain", lambda *_: None)
+    for path, fields in rabbitmq_4.TYPED_FIELDS.items():
+        compare(f"field types of {path}", lambda broker: types(broker, path, fields), COUNTED)
+    compare("close a user's connections", lambda broker: send(broker.http, "DELETE", "connections/username/guest")[0])
+    compare("no connection is left", lambda broker: answer(broker.http, "GET", "connections", None, ("name",)), COUNTED)
 
 
 def main():
@@ -252,6 +278,7 @@ def main():
             files = [str(folder / f"{broker.http}.json") for broker in reversed(brokers)]
             compare("import", lambda broker: broker.admin(f"import {files[brokers.index(broker)]}").split(" ")[0])
             compare("list queues name arguments", lambda broker: broker.admin("list queues name arguments"), COUNTED)
+            compare_rabbitmq_4(brokers, compare)
         finally:
             for broker in brokers:
                 broker.process.kill()

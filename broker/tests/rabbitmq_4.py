@@ -1,0 +1,150 @@
+"""Behaviour that is new in RabbitMQ 4, for same_as_rabbitmq.py. Each function returns what a client observes."""
+
+import random
+import time
+
+import pika
+
+QUORUM = {"x-queue-type": "quorum"}
+TIMEOUT_SECONDS = 60
+
+
+def get(channel, queue, auto_ack=True):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while (message := channel.basic_get(queue, auto_ack))[0] is None:
+        assert time.monotonic() < deadline, f"no message in {queue}"
+        time.sleep(0.02)
+    return message
+
+
+def priorities_with_get(channel):
+    """Mixes publishes, gets and requeues."""
+    channel.queue_declare("mixed", durable=True, arguments=QUORUM)
+    chance, order = random.Random(1), []
+    for number in range(90):
+        properties = pika.BasicProperties(priority=chance.choice([None, 0, 4, 5, 9, 255]))
+        channel.basic_publish("", "mixed", b"%d" % number, properties)
+        if chance.random() < 0.2:
+            channel.basic_reject(get(channel, "mixed", auto_ack=False)[0].delivery_tag)
+        elif chance.random() < 0.6:
+            order.append(get(channel, "mixed")[2])
+    return order + [get(channel, "mixed")[2] for _ in range(90 - len(order))]
+
+
+def priorities_of_a_backlog(channel):
+    """The queue has its type from the virtual host, and is long enough for Warren to page it out."""
+    channel.queue_declare("backlog", durable=True)
+    for number in range(80):
+        properties = pika.BasicProperties(priority=number % 10, message_id=str(number))
+        channel.basic_publish("", "backlog", bytes(50_000), properties)
+    channel.basic_qos(prefetch_count=7)
+    deliveries, order = channel.consume("backlog", inactivity_timeout=TIMEOUT_SECONDS), []
+    for _ in range(80):
+        method, properties, _ = next(deliveries)
+        order.append(properties.message_id)
+        channel.basic_ack(method.delivery_tag)
+    return order
+
+
+def deliveries_of_a_poison_message(channel):
+    channel.queue_declare("poison", durable=True, arguments=QUORUM)
+    channel.basic_publish("", "poison", b"")
+    count = 0
+    while count < 30 and (method := channel.basic_get("poison")[0]):
+        channel.basic_reject(method.delivery_tag)
+        count += 1
+    return count
+
+
+def dead_letter_headers(channel):
+    """A message is rejected back and forth between two queues, and published again in between."""
+    for name, other in (("ping", "pong"), ("pong", "ping")):
+        arguments = {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": other}
+        channel.queue_declare(name, durable=True, arguments=arguments)
+    channel.basic_publish("", "ping", b"", pika.BasicProperties(headers={"own": 1}))
+    seen = []
+    for step, queue in enumerate(["ping", "pong"] * 5):
+        method, properties, body = get(channel, queue, auto_ack=False)
+        if step == 4:
+            channel.basic_publish("", "pong", body, properties)
+            channel.basic_ack(method.delivery_tag)
+        else:
+            channel.basic_reject(method.delivery_tag, requeue=False)
+        for death in properties.headers.get("x-death", []):
+            del death["time"]
+        # RabbitMQ also sends this header with a first delivery by basic.get.
+        properties.headers.pop("x-delivery-count", None)
+        seen.append(properties.headers)
+    return seen
+
+
+BEHAVIOURS = [priorities_with_get, priorities_of_a_backlog, deliveries_of_a_poison_message, dead_letter_headers]
+
+# The behaviours run in this virtual host.
+VHOST = "modern"
+
+DEFAULT_QUEUE_TYPE = [
+    ("PUT", f"vhosts/{VHOST}", {"default_queue_type": "quorum"}, ()),
+    ("GET", f"vhosts/{VHOST}", None, ("default_queue_type", "metadata")),
+    ("PUT", f"queues/{VHOST}/plain", {"durable": True}, ()),
+    ("PUT", f"queues/{VHOST}/plain", {"durable": True, "arguments": QUORUM}, ()),
+    ("PUT", f"queues/{VHOST}/transient", {"durable": False}, ()),
+    ("PUT", f"queues/{VHOST}/auto-delete", {"durable": True, "auto_delete": True}, ()),
+    ("PUT", f"queues/{VHOST}/classic", {"durable": True, "arguments": {"x-queue-type": "classic"}}, ()),
+    ("GET", f"queues/{VHOST}", None, ("name", "arguments")),
+]
+
+HEALTH_CHECKS = [
+    ("GET", f"health/checks/{check}", None, ("status",))
+    for check in (
+        "is-in-service",
+        "ready-to-serve-clients",
+        "below-node-connection-limit",
+        "reached-target-cluster-size",
+        "metadata-store/initialized",
+        "metadata-store/initialized/with-data",
+        "node-is-quorum-critical",
+        "quorum-queues-without-elected-leaders/all-vhosts/",
+        f"quorum-queues-without-elected-leaders/vhost/{VHOST}/pattern/plain",
+    )
+]
+
+# The fields that rabbitmqadmin v2 (rabbitmq_http_client 0.93) cannot parse if they are null or have another type.
+TYPED_FIELDS = {
+    "overview": "cluster_name node erlang_version rabbitmq_version product_name product_version listeners.node "
+    "listeners.protocol listeners.port listeners.ip_address object_totals.connections object_totals.channels "
+    "object_totals.queues object_totals.exchanges object_totals.consumers queue_totals.messages",
+    "nodes": "name uptime fd_total mem_limit mem_alarm disk_free_limit disk_free_alarm being_drained rabbitmq_version",
+    "connections": "name node protocol user connected_at channels client_properties.product "
+    "client_properties.connection_name",
+    "connections/username/guest": "name node user vhost",
+    f"vhosts/{VHOST}/channels": "number name vhost state consumer_count confirm prefetch_count messages_unconfirmed "
+    "messages_unacknowledged connection_details.name connection_details.peer_host connection_details.peer_port",
+    "consumers": "consumer_tag active ack_required prefetch_count exclusive arguments consumer_timeout queue.name "
+    "queue.vhost channel_details.number channel_details.name channel_details.connection_name channel_details.node "
+    "channel_details.peer_host channel_details.peer_port channel_details.user",
+    "queues/detailed": "name vhost type durable auto_delete exclusive arguments node state memory consumers messages",
+    "exchanges": "name vhost type durable auto_delete arguments",
+    "bindings": "vhost source destination destination_type routing_key arguments",
+    "users": "name tags",
+    "whoami": "name tags",
+    "policies": "name vhost pattern apply-to priority definition",
+    "definitions": "users vhosts permissions parameters policies queues exchanges bindings",
+    f"definitions/{VHOST}": "metadata.default_queue_type parameters policies queues exchanges bindings",
+    "health/checks/port-listener/1": "status reason missing",
+}
+
+
+def field_types(answer, fields):
+    """The JSON type of each dotted field. A list stands for its first item."""
+
+    def type_of(value, names):
+        for name in names:
+            if isinstance(value, list) and value:
+                value = value[0]
+            if not isinstance(value, dict) or name not in value:
+                return "missing"
+            value = value[name]
+        return type(value).__name__
+
+    return {field: type_of(answer, field.split(".")) for field in fields.split()}
