@@ -69,6 +69,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
         self.write_pages();
         if self.in_flight.is_empty() && (!self.gathering.records.is_empty() || self.gathering.tidies) {
+            self.add_metadata_commit();
             let Batch { records, known, whole, waiting, tidies: _ } = std::mem::take(&mut self.gathering);
             let bytes: usize = records.iter().map(Record::bytes).sum();
             let limit = self.config.stall_limit + large::to_write(bytes);
@@ -77,6 +78,17 @@ impl<P: Platform, H: Host> Driver<P, H> {
             self.batches.send(records).map_err(|_| DriverError::Abandoned)?;
         }
         Ok(())
+    }
+
+    /// Adds the metadata's commit index to the batch, so that no queue has a log before its declaration is recorded as
+    /// committed. Otherwise a restored majority could overwrite the declaration and give that log to another queue.
+    fn add_metadata_commit(&mut self) {
+        if let Some(meta) = self.groups.get_mut(&GroupId::META)
+            && !self.platform.sabotaged(Sabotage::HardStateUnwritten)
+            && std::mem::take(&mut meta.commit_unwritten)
+        {
+            self.gathering.records.push(Record::HardState(GroupId::META, meta.hard_state()));
+        }
     }
 
     /// Bytes of the records that the log has not synced yet.
