@@ -109,15 +109,21 @@ class Broker:
     def admin(self, words):
         command = [*admin_command(), "--host", "127.0.0.1", "--port", str(self.http), *words.split(" ")]
         done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
-        return f"{done.stdout}{done.stderr}".strip()
+        # Warren has no exchange for its log.
+        lines = f"{done.stdout}{done.stderr}".strip().splitlines()
+        return "\n".join(line for line in lines if "amq.rabbitmq.log" not in line)
 
     def definitions(self, folder):
         file = folder / f"{self.http}.json"
         assert "Exported" in self.admin(f"export {file}")
         definitions = json.loads(file.read_text(), object_hook=without_classic_type)
         own = ("rabbit_version", "rabbitmq_version", "product_name", "product_version", "global_parameters")
-        for name in own:
+        for name in (*own, "explanation", "original_cluster_name", "rabbitmq_definition_format"):
             definitions.pop(name, None)
+        # Warren stores no descriptions or tags of virtual hosts, and omits the default type "classic".
+        definitions["vhosts"] = [
+            (it["name"], it.get("metadata", {}).get("default_queue_type", "classic")) for it in definitions["vhosts"]
+        ]
         for user in definitions["users"]:
             # Each has a salt of its own, and Warren stores Argon2, which RabbitMQ lacks.
             del user["password_hash"], user["hashing_algorithm"]
@@ -205,6 +211,9 @@ def of_client(broker):
     connection = broker.connect(APP)
     said = {name: refusal(lambda: action(connection.channel())) for name, action in ACTIONS.items()}
     connection.close()
+    send(broker.http, "PUT", "topic-permissions/%2F/app", {"exchange": "events", "write": "^mine", "read": "^mine"})
+    with broker.connect(APP) as connection:
+        said["bind a forbidden topic"] = refusal(lambda: connection.channel().queue_bind("app.mine", "events", "other"))
     said["enter without a permission"] = refusal(lambda: broker.connect(STRANGER))
     said["a wrong password"] = refusal(lambda: broker.connect((APP[0], "wrong")))
     return said

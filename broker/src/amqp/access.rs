@@ -190,7 +190,7 @@ impl<P: Platform> Channel<P> {
             Kind::Exchange => "exchange",
         };
         let (name, user) = (self.full_name(name), &self.parts.user);
-        let text = format!("access to {kind} {} refused for user '{user}'", Named(&name));
+        let text = format!("{} access to {kind} {} refused for user '{user}'", right.name(), Named(&name));
         Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
 
@@ -211,7 +211,9 @@ impl<P: Platform> Channel<P> {
             return Ok(());
         }
         let (exchange, user) = (self.full_name(exchange), &self.parts.user);
-        let text = format!("access to topic '{key}' in exchange {} refused for user '{user}'", Named(&exchange));
+        let right = right.name();
+        let text =
+            format!("{right} access to topic '{key}' in exchange {} refused for user '{user}'", Named(&exchange));
         Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
 

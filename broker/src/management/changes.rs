@@ -237,8 +237,10 @@ impl<P: Platform> Management<P> {
         let mut channel = self.channel(&asked.by.user, vhost).await?;
         let routed =
             channel.publish(exchange, key, &properties, &payload).await.map_err(|refused| match refused.code {
-                // The path is there; it is the message that cannot go there.
-                404 => Answer::bad_request(format!("404 NOT_FOUND - {}", refused.text)),
+                404 => {
+                    let body = json!({"error": "Object Not Found", "reason": refused.text});
+                    Answer { status: StatusCode::NOT_FOUND, ..Answer::json(&body) }
+                }
                 _ => refused.into(),
             })?;
         Ok(Answer::json(&json!({"routed": routed})))

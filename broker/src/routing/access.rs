@@ -118,6 +118,16 @@ pub enum Right {
     Read,
 }
 
+impl Right {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Configure => "configure",
+            Self::Write => "write",
+            Self::Read => "read",
+        }
+    }
+}
+
 /// Of which names a user may do what in a virtual host: regular expressions, found anywhere in the name. An empty one
 /// fits the empty name only.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
