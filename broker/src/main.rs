@@ -109,8 +109,8 @@ struct Serve {
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30min")]
     consumer_timeout: Duration,
 
-    /// How often a message may come back to a new queue of x-queue-type quorum before it is dead-lettered or
-    /// dropped, unless the declaration or a policy says it. With -1 there is no limit, as in RabbitMQ 3.
+    /// How often a message may come back to a new queue of x-queue-type quorum with a dead-letter exchange before it
+    /// goes there, unless the declaration or a policy says it. With -1 there is no limit, as in RabbitMQ 3.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(-1..), allow_negative_numbers = true)]
     #[arg(default_value = "20")]
     delivery_limit: i32,

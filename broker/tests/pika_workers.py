@@ -44,7 +44,7 @@ def check_default_limit(cluster):
     for name, arguments, expected in (
         ("usual", usual, 21),
         ("classic", usual | {"x-queue-type": "classic"}, ENDLESS),
-        ("nowhere-to-go", QUORUM, 21),
+        ("nowhere-to-go", QUORUM, ENDLESS),
         ("patient", usual | {"x-delivery-limit": -1}, ENDLESS),
     ):
         channel.queue_declare(name, durable=True, arguments=arguments)

@@ -35,7 +35,7 @@ pub struct AmqpConfig {
     /// How long a client may keep a message that it neither acks nor gives back, before its channel is closed; zero: as
     /// long as it likes.
     pub consumer_timeout: Duration,
-    /// The delivery limit of new quorum queues, unless declaration or policy names one.
+    /// The delivery limit of new quorum queues with a dead-letter exchange, unless declaration or policy names one.
     pub delivery_limit: Option<u32>,
     /// Clients that connect by TLS with a certificate may log in as the user that this part of it names.
     pub certificate_login: Option<CertificateName>,

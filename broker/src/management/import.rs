@@ -42,7 +42,7 @@ impl<P: Platform> Management<P> {
                 return Err(Answer::unavailable("the import did not start: the cluster has no majority"));
             }
         }
-        match apply(&definitions, &self.server).await {
+        match apply(&definitions, &self.cluster).await {
             Ok(()) if definitions.skipped().is_empty() => Ok(done()),
             Ok(()) => Ok(Answer::json(&json!({"skipped": definitions.skipped(), "warnings": definitions.warnings()}))),
             Err(ApplyError::Refused(lines)) => Err(Answer::bad_request(format!(

@@ -1,8 +1,8 @@
 //! How often a queue lets a message come back: by its declaration, by policies, or else by default.
 //!
 //! The default is that of the node through which the queue was declared, and is stored among its arguments. So all
-//! replicas agree on it, and a queue that began without one never gets one by an upgrade. For a queue from before
-//! [`quorum_defaults`], it applies only while the queue has a dead-letter exchange.
+//! replicas agree on it, and a queue that began without one never gets one by an upgrade. It counts only while the
+//! queue has a dead-letter exchange: a confirmed message is not dropped by a limit that nobody asked for.
 
 use super::{Arguments, Policies, QueueSpec, Value, queue::is_quorum, quorum_defaults};
 
@@ -20,7 +20,7 @@ impl QueueSpec {
             spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
             // A queue begins with the lower one of this and a policy's.
             if policies.numbers(vhost, name, &self.arguments, DELIVERY_LIMIT).next().is_none()
-                && policies.default_applies(vhost, name, &self.arguments)
+                && policies.has_dead_letters(vhost, name, &self.arguments)
             {
                 spec.arguments.insert(DELIVERY_LIMIT.to_owned(), Value::Integer(default.into()));
             }
@@ -48,7 +48,7 @@ impl Policies {
         let declared = number(DELIVERY_LIMIT).filter(|_| default.is_none());
         let ruled = self.numbers(vhost, name, stored, DELIVERY_LIMIT).filter(|_| is_quorum(stored));
         let lowest = ruled.chain(declared).min_by_key(|limit| (*limit < 0, *limit));
-        lowest.or(default.filter(|_| self.default_applies(vhost, name, stored))).filter(|limit| *limit >= 0)
+        lowest.or(default.filter(|_| self.has_dead_letters(vhost, name, stored))).filter(|limit| *limit >= 0)
     }
 
     /// Whether the queue's limit, if it has one, is the default: neither its declaration nor a policy names one.
@@ -56,9 +56,8 @@ impl Policies {
         stored.contains_key(DEFAULT) && self.numbers(vhost, name, stored, DELIVERY_LIMIT).next().is_none()
     }
 
-    fn default_applies(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
-        stored.contains_key(quorum_defaults::LIMIT_DROPS)
-            || self.applied(vhost, name, stored).contains_key("x-dead-letter-exchange")
+    fn has_dead_letters(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
+        self.applied(vhost, name, stored).contains_key("x-dead-letter-exchange")
     }
 }
 
@@ -106,16 +105,6 @@ mod tests {
                 assert_eq!(stored.declared_arguments(), spec.arguments);
                 assert!(spec.equivalent("q", &stored).is_ok());
             }
-        }
-    }
-
-    #[test]
-    fn without_a_dead_letter_exchange_only_a_new_queue_has_the_default() {
-        let mut older = spec("quorum", None);
-        older.arguments.remove("x-dead-letter-exchange");
-        for (spec, limit) in [(older.clone().with_quorum_defaults(), Some(20)), (older, None)] {
-            let stored = spec.with_default_limit(20, &policies(None), ("/", "q"));
-            assert_eq!(policies(None).delivery_limit("/", "q", &stored.arguments), limit);
         }
     }
 

@@ -55,10 +55,10 @@ impl QueueSpec {
         if let Some((flag, received, current)) = flags.into_iter().find(|(_, received, current)| received != current) {
             return Err(Refusal::inequivalent(flag, "queue", name, received, current));
         }
-        let (received, declared) = (self.declared_arguments(), current.declared_arguments());
+        let declared = current.declared_arguments();
         COMPARED
             .into_iter()
-            .try_for_each(|argument| Refusal::compare_argument(argument, "queue", name, &received, &declared))
+            .try_for_each(|argument| Refusal::compare_argument(argument, "queue", name, &self.arguments, &declared))
     }
 
     /// # Errors

@@ -8,10 +8,7 @@ use super::{QueueSpec, Value, queue::is_quorum};
 /// The queue has a normal and a high priority.
 const TWO_PRIORITIES: &str = "x-warren-two-priorities";
 
-/// The default delivery limit also applies without a dead-letter exchange, and then drops the message.
-pub(super) const LIMIT_DROPS: &str = "x-warren-default-limit-drops";
-
-pub(super) const FLAGS: &[&str] = &[TWO_PRIORITIES, LIMIT_DROPS];
+pub(super) const FLAGS: &[&str] = &[TWO_PRIORITIES];
 
 impl QueueSpec {
     /// Adds the flags to a new queue. Every member must have [`crate::level::QUORUM_DEFAULTS`].
@@ -19,7 +16,6 @@ impl QueueSpec {
         if !is_quorum(&self.arguments) {
             return self;
         }
-        self.arguments.insert(LIMIT_DROPS.to_owned(), Value::Bool(true));
         if !self.arguments.contains_key("x-max-priority") {
             self.arguments.insert(TWO_PRIORITIES.to_owned(), Value::Bool(true));
         }

@@ -7,7 +7,6 @@ use super::{
     entry::{Change, Entry, List},
 };
 use crate::{
-    amqp::Server,
     cluster::Cluster,
     management::join::join_all,
     platform::Platform,
@@ -31,16 +30,16 @@ pub(in crate::management) enum ApplyError {
 /// Applies all entries. Queues and exchanges that exist already stay unchanged, as in RabbitMQ.
 pub(in crate::management) async fn apply<P: Platform>(
     definitions: &Definitions,
-    server: &Server<P>,
+    cluster: &Cluster<P>,
 ) -> Result<(), ApplyError> {
     let (mut done, mut refused) = (0, Vec::new());
     for batch in batches(&definitions.entries) {
         tokio::select! {
             biased;
-            failed = apply_batch(batch, server) => {
+            failed = apply_batch(batch, cluster) => {
                 refused.extend(failed.iter().map(|(entry, refusal)| entry.report(&refusal.text)));
             }
-            () = server.cluster.platform().sleep(BATCH_TIMEOUT) => {
+            () = cluster.platform().sleep(BATCH_TIMEOUT) => {
                 return Err(ApplyError::Stalled { done, total: definitions.entries.len(), timeout: BATCH_TIMEOUT });
             }
         }
@@ -56,8 +55,11 @@ pub(super) fn batches(entries: &[Entry]) -> impl Iterator<Item = &[Entry]> {
 }
 
 /// Applies the entries concurrently, and returns those that were refused. Pends while the cluster has no majority.
-pub(super) async fn apply_batch<'a, P: Platform>(batch: &'a [Entry], server: &Server<P>) -> Vec<(&'a Entry, Refusal)> {
-    let apply = async |entry: &'a Entry| entry.apply(server).await.err().map(|refusal| (entry, refusal));
+pub(super) async fn apply_batch<'a, P: Platform>(
+    batch: &'a [Entry],
+    cluster: &Cluster<P>,
+) -> Vec<(&'a Entry, Refusal)> {
+    let apply = async |entry: &'a Entry| entry.apply(cluster).await.err().map(|refusal| (entry, refusal));
     join_all(batch.iter().map(&apply)).await.into_iter().flatten().collect()
 }
 
@@ -90,8 +92,7 @@ impl Entry {
         }
     }
 
-    async fn apply<P: Platform>(&self, server: &Server<P>) -> Result<(), Refusal> {
-        let cluster = &server.cluster;
+    async fn apply<P: Platform>(&self, cluster: &Cluster<P>) -> Result<(), Refusal> {
         let (result, exists) = match &self.change {
             Change::Vhost { name, .. } => {
                 cluster.change(MetaOperation::AddVhost { name: name.clone() }).await?;
@@ -103,7 +104,7 @@ impl Entry {
                 return cluster.change(MetaOperation::Access(AccessChange::User { name: name.clone(), user })).await;
             }
             Change::Queue { full_name, spec } => {
-                let spec = cluster.with_defaults(full_name, spec, server.config.delivery_limit);
+                let spec = cluster.with_defaults(full_name, spec, None);
                 let result = cluster.define_queue(full_name, &spec).await;
                 (result, cluster.meta().queue(full_name).is_some())
             }

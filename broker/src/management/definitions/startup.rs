@@ -53,7 +53,7 @@ impl<P: Platform> Management<P> {
                 remaining.push((entry.clone(), entry.report("depends on an entry that is not imported")));
                 continue;
             }
-            let refused = apply_batch(batch, server).await;
+            let refused = apply_batch(batch, cluster).await;
             remaining.extend(refused.into_iter().map(|(entry, refusal)| (entry.clone(), entry.report(&refusal.text))));
         }
         let (remaining, lines): (Vec<_>, Vec<_>) = remaining.into_iter().chain(unresolved).unzip();
@@ -78,7 +78,7 @@ impl<P: Platform> Management<P> {
             self.cluster.platform().sleep(RETRY_INTERVAL).await;
             for entry in std::mem::take(&mut remaining) {
                 let is_imported = is_applicable(&entry, &self.server)
-                    && apply_batch(std::slice::from_ref(&entry), &self.server).await.is_empty();
+                    && apply_batch(std::slice::from_ref(&entry), &self.cluster).await.is_empty();
                 remaining.extend((!is_imported).then_some(entry));
             }
             self.count_remaining(&remaining);

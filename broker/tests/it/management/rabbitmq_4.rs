@@ -58,17 +58,3 @@ fn delayed_retry_is_refused_by_name() {
         }
     });
 }
-
-#[test]
-fn an_imported_quorum_queue_has_the_default_delivery_limit() {
-    with_configured_cluster(
-        |config| config.clients.delivery_limit = Some(20),
-        async |cluster| {
-            let arguments = json!({"x-queue-type": "quorum"});
-            let definitions = json!({"queues": [{"name": "q", "arguments": arguments}]});
-            assert_eq!(cluster.ask(1, "POST /api/definitions", &definitions).await.0, 204);
-            let queue = cluster.get(1, "queues/%2F/q").await;
-            assert_eq!((&queue["delivery_limit"], &queue["arguments"]), (&json!(20), &arguments));
-        },
-    );
-}
