@@ -7,19 +7,22 @@ use std::{
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::{net::TcpListener, task::AbortHandle};
 use warren::platform::NodeId;
 
 use super::{
     LiveError,
     existing::{Commands, Order},
     ground::STEP,
+    http_api::HttpApi,
     machine::{self, Machine},
-    real::{now, sleep},
+    management::Management,
+    readiness::{Probe, log_tail},
+    real::{now, sleep, spawn},
     wires::{CLIENTS, Wires},
 };
 
@@ -56,6 +59,11 @@ pub struct Cluster {
     commands: Commands,
     /// The user's commands that have not ended yet.
     orders: Vec<(Order, Child)>,
+    pub(super) management: Management,
+    /// The APIs that must respond before their nodes count as up.
+    pub(super) node_apis: BTreeMap<NodeId, HttpApi>,
+    /// The start time of each restarted node, and a task that finishes when the node serves clients.
+    boots: BTreeMap<NodeId, (Instant, AbortHandle)>,
 }
 
 impl Cluster {
@@ -69,6 +77,9 @@ impl Cluster {
             wires,
             commands: Commands::default(),
             orders: Vec::new(),
+            management: Management::Http(Vec::new()),
+            node_apis: BTreeMap::new(),
+            boots: BTreeMap::new(),
         }
     }
 
@@ -99,6 +110,16 @@ impl Cluster {
         }
     }
 
+    /// Sets an environment variable for the nodes that are started from now on.
+    pub(super) fn set_variable(&mut self, name: &'static str, value: &str) {
+        for host in self.hosts.values_mut() {
+            if let Host::Ours { launch, .. } = host {
+                launch.variables.retain(|(other, _)| *other != name);
+                launch.variables.push((name, value.to_owned()));
+            }
+        }
+    }
+
     /// What ends, starts and stops nodes that ran already.
     pub fn obey(&mut self, commands: Commands) {
         self.commands = commands;
@@ -120,22 +141,66 @@ impl Cluster {
         self.clients.values().cloned().collect()
     }
 
-    /// Waits until these nodes take clients: a port opens once its node has caught up with its cluster.
+    /// Waits until these nodes have joined their cluster and serve clients.
     pub async fn ready(&mut self, nodes: &[NodeId], limit: Duration) -> Result<(), LiveError> {
         let began = now();
-        let logs = self.folder.display().to_string();
         for &node in nodes {
-            while TcpStream::connect(&self.clients[&node]).await.is_err() {
+            while self.booting().any(|(booting, _)| booting == node) || !self.probe(node).is_serving().await {
                 if let Some(&node) = self.exited()?.first() {
-                    return Err(LiveError::Ended { node, logs });
+                    return Err(LiveError::Ended { node, logs: self.logs_with_tail(node) });
                 }
                 if began.elapsed() > limit {
-                    return Err(LiveError::NotReady { node, seconds: limit.as_secs(), logs });
+                    return Err(LiveError::NotReady {
+                        node,
+                        seconds: limit.as_secs(),
+                        logs: self.logs_with_tail(node),
+                    });
                 }
                 sleep(STEP).await;
             }
         }
         Ok(())
+    }
+
+    fn probe(&self, node: NodeId) -> Probe {
+        Probe { amqp: self.clients[&node].clone(), api: self.node_apis.get(&node).cloned() }
+    }
+
+    pub(super) fn log(&self, node: NodeId) -> PathBuf {
+        self.folder.join(format!("{node}.log"))
+    }
+
+    fn logs_with_tail(&self, node: NodeId) -> String {
+        format!("{}{}", self.folder.display(), log_tail(&self.log(node)))
+    }
+
+    /// Counts a node that was just started as booting until it serves clients, and then calls `on_serving`.
+    pub(super) fn watch_boot(&mut self, node: NodeId, on_serving: impl FnOnce() + 'static) {
+        self.cancel_boot(node);
+        let probe = self.probe(node);
+        let task = spawn(async move {
+            while !probe.is_serving().await {
+                sleep(STEP).await;
+            }
+            on_serving();
+        });
+        self.boots.insert(node, (now(), task));
+    }
+
+    /// Stops watching a node whose process has ended. Returns whether it was still booting.
+    pub(super) fn cancel_boot(&mut self, node: NodeId) -> bool {
+        self.boots.remove(&node).filter(|(_, task)| !task.is_finished()).map(|(_, task)| task.abort()).is_some()
+    }
+
+    /// The restarted nodes that do not serve clients yet, each with the time since its start.
+    pub(super) fn booting(&self) -> impl Iterator<Item = (NodeId, Duration)> {
+        let booting = self.boots.iter().filter(|(_, (_, task))| !task.is_finished());
+        booting.map(|(node, (started, _))| (*node, started.elapsed()))
+    }
+
+    /// The nodes that Ferret has started and that have no process now.
+    pub(super) fn without_process(&self) -> impl Iterator<Item = NodeId> {
+        self.hosts.iter().filter(|(_, host)| matches!(host, Host::Ours { running: None, .. })).map(|(node, _)| *node)
     }
 
     /// Bytes of memory that the nodes take which this run has started, with all processes that they have started.
@@ -164,7 +229,7 @@ impl Cluster {
 
     /// Starts the node; false if it runs.
     pub fn start_node(&mut self, node: NodeId) -> Result<bool, LiveError> {
-        let log = self.folder.join(format!("{node}.log"));
+        let log = self.log(node);
         match self.hosts.get_mut(&node) {
             Some(Host::Ours { launch, running: running @ None, .. }) => {
                 *running = Some(launch.start(&log)?);
@@ -282,7 +347,8 @@ impl Launch {
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
             // Held open for as long as we live: a node ends when its standard input does.
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            // Erlang reports boot failures on standard output.
+            .stdout(log.try_clone().map_err(LiveError::io("open a log"))?)
             .stderr(log)
             // Ctrl-C in a terminal is for us: the nodes are needed to the end.
             .process_group(0)

@@ -10,11 +10,16 @@ use std::{
 use amq_protocol::uri::{AMQPScheme, AMQPUri};
 use warren::platform::NodeId;
 
-use super::{LiveError, cluster::Cluster, wires::Wires};
+use super::{
+    LiveError, cluster::Cluster, http_api::HttpApi, management::Management, passwords::mask_passwords, wires::Wires,
+};
 use crate::workload::native::host_in;
 
 /// The variable in which a command finds the node's number.
 const NODE: &str = "NODE";
+
+const INVALID_URL: &str = "this is not an AMQP URL: write amqp://USER:PASSWORD@HOST:PORT/VHOST, and percent-encode \
+                           any of / ? # , @ in the password and the virtual host";
 
 /// Shell commands for a node whose number is in `$NODE`.
 #[derive(Clone, Debug, Default)]
@@ -63,18 +68,19 @@ impl Commands {
 }
 
 /// A node of a running cluster, as its URL says.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Door {
     /// Host and port.
     pub address: String,
     /// The URL up to the host, and from behind the port on.
     around: (String, String),
+    api: Option<HttpApi>,
 }
 
 impl Door {
     /// A node that lets everybody in as `guest`. Its URL ends with the port: clients differ on what a `/` alone means.
     pub fn open(address: &str) -> Self {
-        Self { address: address.to_owned(), around: ("amqp://guest:guest@".to_owned(), String::new()) }
+        Self { address: address.to_owned(), around: ("amqp://guest:guest@".to_owned(), String::new()), api: None }
     }
 
     /// The same login at another address.
@@ -85,14 +91,18 @@ impl Door {
 
     /// The URL as it may be written down: without a password.
     pub fn shown(&self) -> String {
-        let (before, _) = &self.around;
-        let user = before.trim_start_matches("amqp://").trim_end_matches('@');
-        let login = match user.split_once(':') {
-            Some((user, password)) if password != "guest" => format!("{user}:PASSWORD"),
-            _ => user.to_owned(),
-        };
-        Self { address: self.address.clone(), around: (format!("amqp://{login}@"), self.around.1.clone()) }
-            .url(&self.address)
+        mask_passwords(&self.url(&self.address))
+    }
+
+    /// Sets the management API of the node's cluster.
+    pub(crate) fn set_api(&mut self, api: Option<HttpApi>) {
+        self.api = api;
+    }
+}
+
+impl fmt::Debug for Door {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown())
     }
 }
 
@@ -100,15 +110,20 @@ impl std::str::FromStr for Door {
     type Err = String;
 
     fn from_str(url: &str) -> Result<Self, String> {
-        let uri: AMQPUri = url.parse().map_err(|error| format!("`{url}` is no AMQP URL: {error}"))?;
+        // The parser's own errors may quote the password.
+        let uri: AMQPUri = url.parse().map_err(|_| INVALID_URL)?;
         if uri.scheme == AMQPScheme::AMQPS {
             return Err("give a port without TLS: what is encrypted cannot be followed".to_owned());
         }
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let (authority, behind) = rest.find(['/', '?']).map_or((rest, ""), |at| rest.split_at(at));
+        // An unencoded `/`, `?` or `#` in a password would make a part of it the address, which is printed.
+        if authority.contains('#') || behind.contains('@') && authority.contains(':') && !authority.contains('@') {
+            return Err(INVALID_URL.to_owned());
+        }
         let login = authority.rsplit_once('@').map_or("guest:guest", |(login, _)| login);
         let address = format!("{}:{}", host_in(url, &uri), uri.authority.port);
-        Ok(Self { address, around: (format!("amqp://{login}@"), behind.to_owned()) })
+        Ok(Self { address, around: (format!("amqp://{login}@"), behind.to_owned()), api: None })
     }
 }
 
@@ -118,6 +133,7 @@ pub async fn join(folder: &Path, doors: &[Door], commands: &Commands) -> Result<
     for (node, door) in (1..).map(NodeId).zip(doors) {
         cluster.add_running(node, door.address.clone())?;
     }
+    cluster.management = Management::Http(doors.iter().find_map(|door| door.api.clone()).into_iter().collect());
     cluster.obey(commands.clone());
     Ok(cluster)
 }

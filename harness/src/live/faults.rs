@@ -1,6 +1,13 @@
 //! The timeline of a scenario, played on real processes and on the wires between them.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+mod restarts;
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
 
 use ferret_reports::FaultRecord;
 use warren::platform::NodeId;
@@ -27,9 +34,8 @@ const TARGET_WAIT: Duration = Duration::from_secs(10);
 /// After this, an application's own queue is meant, whatever its name.
 const OWN_NAME_WAIT: Duration = Duration::from_secs(1);
 
-/// A node that was told to stop is killed after this, and looked after so often.
+/// A node that was told to stop is killed after this.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
-const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// A fault under way.
 struct Active {
@@ -71,6 +77,11 @@ pub struct Timeline {
     seed: u64,
     /// Whether a fault may harm clients of any node. Warren promises to serve those that it does not touch.
     harms_all: bool,
+    /// Nodes whose last process exited before it served clients.
+    failed_boots: BTreeSet<NodeId>,
+    /// When rolling restarts were last paced, and for how long they have waited in total.
+    paced_at: Nanos,
+    delay: Duration,
 }
 
 impl Timeline {
@@ -108,6 +119,9 @@ impl Timeline {
             cast,
             seed,
             harms_all,
+            failed_boots: BTreeSet::new(),
+            paced_at: origin,
+            delay: Duration::ZERO,
         }
     }
 
@@ -117,16 +131,16 @@ impl Timeline {
         while let Some(over) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
             self.end(over, cluster)?;
         }
+        self.pace_rolling_restarts(now, cluster);
         for index in 0..self.active.len() {
             while self.active[index].due.first().is_some_and(|(at, _)| *at <= now) {
                 let (_, deed) = self.active[index].due.remove(0);
-                if let Deed::Start(node) = deed
-                    && self.stopping.get(&node).is_some_and(|until| now < *until)
-                {
-                    self.active[index].due.insert(0, (Nanos(now.0 + nanos(STOP_POLL)), deed));
+                let takes_time = matches!(deed, Deed::Start(_) | Deed::Stop(_));
+                self.do_it(index, deed, cluster)?;
+                // A rolling restart may have to wait for the node before it continues.
+                if takes_time {
                     break;
                 }
-                self.do_it(index, deed, cluster)?;
             }
         }
         while let Some(spent) = self.active.iter().position(|active| active.due.is_empty() && active.undo.is_empty()) {
@@ -173,13 +187,6 @@ impl Timeline {
             self.start(node, cluster)?;
         }
         Ok(())
-    }
-
-    /// A node's process has ended by itself, or because it was told to.
-    pub fn node_exited(&mut self, node: NodeId) {
-        let how = if self.stopping.remove(&node).is_some() { NodeDown::Stopped } else { NodeDown::Exited };
-        self.recorder.record(EventKind::NodeDown { node, how });
-        self.view.borrow_mut().node_down(node);
     }
 
     /// Adds a step, `drawn` from now on; its number.
@@ -365,21 +372,6 @@ impl Timeline {
         node.nodes.iter().filter_map(|node| Some(cluster.machine(*node)?.felt(&ailment))).sum()
     }
 
-    fn start(&mut self, node: NodeId, cluster: &mut Cluster) -> Result<bool, LiveError> {
-        if let Some(ways) = self.dark.remove(&node) {
-            cluster.wires.join(&ways);
-        }
-        if self.stopping.remove(&node).is_some() && cluster.kill(node)? {
-            self.recorder.record(EventKind::NodeDown { node, how: NodeDown::Killed });
-            self.view.borrow_mut().node_down(node);
-        }
-        let started = cluster.start_node(node)?;
-        if started {
-            self.recorder.record(EventKind::NodeUp { node });
-        }
-        Ok(started)
-    }
-
     fn do_it(&mut self, active: usize, deed: Deed, cluster: &mut Cluster) -> Result<(), LiveError> {
         let (mut undo, mut done) = (None, None);
         match &deed {
@@ -514,8 +506,7 @@ impl Timeline {
         *self.down.entry(node).or_default() += 1;
         let ran = cluster.kill(node)?;
         if ran {
-            self.recorder.record(EventKind::NodeDown { node, how });
-            self.view.borrow_mut().node_down(node);
+            self.record_down(node, how, cluster);
         }
         Ok(ran)
     }

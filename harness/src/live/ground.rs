@@ -9,16 +9,18 @@ use std::{
 };
 
 use ferret_reports::FaultRecord;
-use warren::platform::NodeId;
+use serde_json::Value;
+use warren::{platform::NodeId, routing::ROOT};
 
 use super::{
-    Broker, LiveError, READY_LIMIT, View,
+    Broker, LiveError, READY_LIMIT, StartOptions, View,
     clients::Cast,
     cluster::Cluster,
     existing::{self, Door},
     faults::Timeline,
     growth::Growth,
-    rabbitmq,
+    note, rabbitmq,
+    readiness::log_tail,
     real::{now, sleep},
     standstill::Standstills,
     warren as warren_nodes,
@@ -27,7 +29,7 @@ use super::{
 use crate::{
     history::{Event, EventKind, History, Nanos, nanos, recorder::Recorder},
     run::count_from,
-    scenario::{DrawnStep, Scenario, Step},
+    scenario::{DrawnStep, QueueKind, Scenario, Step},
 };
 
 /// How often the timeline is looked at.
@@ -36,7 +38,7 @@ pub const STEP: Duration = Duration::from_millis(10);
 pub struct Ground {
     pub scenario: Rc<Scenario>,
     pub cluster: Cluster,
-    /// What is tested: "RabbitMQ 3.10.8".
+    /// What is tested: "RabbitMQ 4.2.5".
     pub broker: String,
     /// Whether the broker promises to serve clients of nodes that no fault touches.
     serves_untouched: bool,
@@ -52,32 +54,65 @@ pub struct Ground {
     pub standstills: Standstills,
     growth: Growth,
     timeline: Option<Timeline>,
+    declared_definitions: Option<Value>,
 }
 
 impl Ground {
-    /// Starts the scenario's nodes, waits until each takes clients, and goes on asking who leads what.
-    pub async fn prepare(
+    /// Starts the scenario's nodes for an application, waits until they serve, and loads `[cluster] definitions`.
+    pub async fn prepare(scenario: &Scenario, target: (&Broker, &Path), history: History) -> Result<Self, LiveError> {
+        let ground = Self::start(scenario, target, history, true).await?;
+        match (&ground.declared_definitions, target.0) {
+            (None, _) => {}
+            (Some(_), Broker::Existing(..)) => note(
+                "`[cluster] definitions` is not loaded into a cluster of --broker URL, because that would overwrite \
+                 its users and policies. Import the file there first",
+            ),
+            (Some(file), _) => {
+                for skipped in ground.cluster.management.import(file).await? {
+                    note(&format!("not loaded from `[cluster] definitions`: {skipped}"));
+                }
+            }
+        }
+        Ok(ground)
+    }
+
+    /// Starts the nodes for the scenario's own clients. These declare their part of the definitions themselves.
+    pub async fn prepare_for_own_clients(
+        scenario: &Scenario,
+        target: (&Broker, &Path),
+        history: History,
+    ) -> Result<Self, LiveError> {
+        Self::start(scenario, target, history, false).await
+    }
+
+    async fn start(
         scenario: &Scenario,
         (broker, folder): (&Broker, &Path),
         history: History,
+        has_app: bool,
     ) -> Result<Self, LiveError> {
         let scenario = Rc::new(scenario.clone());
         let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
         let view = View::default();
         let serves_untouched = matches!(broker, Broker::Warren(_));
-        let wires = (&view, Wires::default());
+        let file = if has_app { scenario.definitions_file() } else { Ok(None) };
+        let (declared_definitions, vhost) = file.map_err(LiveError::io("read `[cluster] definitions`"))?.unzip();
+        let setup = without_policies_of(declared_definitions.as_ref(), &scenario);
+        let options =
+            StartOptions { view: &view, wires: Wires::default(), vhost: vhost.as_deref().unwrap_or(ROOT), has_app };
         let (mut cluster, broker, doors) = match broker {
             Broker::Warren(program) => {
-                let mut cluster = warren_nodes::start(program.first(), folder, &scenario, wires).await?;
+                let mut cluster = warren_nodes::start(program.first(), folder, &setup, options).await?;
                 let version = format!("Warren {}", env!("CARGO_PKG_VERSION"));
                 let older = program.older.as_ref().map(|older| format!("{} and then {version}", older.display()));
                 cluster.run_from_now_on(&program.path);
                 (cluster, older.unwrap_or(version), None)
             }
             Broker::RabbitMq(program) => {
-                let (mut cluster, version) = rabbitmq::start(program.first(), &scenario, folder, wires).await?;
+                let (mut cluster, version) = rabbitmq::start(program.first(), &setup, folder, options).await?;
                 let newer = program.older.is_some().then(|| format!("{version} and then {}", program.path.display()));
                 cluster.run_from_now_on(&program.path);
+                cluster.set_variable("PATH", &rabbitmq::search_path(&program.path));
                 (cluster, newer.unwrap_or(version), None)
             }
             Broker::Existing(doors, commands) => {
@@ -106,12 +141,54 @@ impl Ground {
             standstills,
             growth: Growth::default(),
             timeline,
+            declared_definitions,
         })
     }
 
     /// Where each node takes clients, and how they log in.
     pub fn doors(&self) -> BTreeMap<NodeId, Door> {
         self.cluster.nodes().into_iter().zip(self.doors.iter().cloned()).collect()
+    }
+
+    /// The current definitions of the whole cluster, as `GET /api/definitions` exports them, without password hashes.
+    /// `None` if the cluster has no known API, or no node responds.
+    pub async fn definitions(&self) -> Option<Value> {
+        self.cluster.management.export().await.ok()
+    }
+
+    /// The file of `[cluster] definitions`, with `vhost` set in each entry. It includes entries that were not loaded.
+    pub fn declared_definitions(&self) -> Option<Value> {
+        self.declared_definitions.clone()
+    }
+
+    /// The total time for which rolling restarts have waited for nodes to stop and to boot.
+    pub fn timeline_delay(&self) -> Duration {
+        self.timeline.as_ref().map_or(Duration::ZERO, Timeline::delay)
+    }
+
+    /// After the heal, waits until no node is booting, and prints the log tail of each node that failed to start.
+    /// Returns false if the run was interrupted.
+    pub async fn wait_for_boots(&mut self, stop: &AtomicBool) -> Result<bool, LiveError> {
+        let began = now();
+        // Without a majority, the remaining nodes cannot finish booting.
+        let has_majority = |cluster: &Cluster| cluster.without_process().count() * 2 < cluster.nodes().len();
+        while self.cluster.booting().next().is_some() && has_majority(&self.cluster) && began.elapsed() < READY_LIMIT {
+            if !self.wait(stop, STEP, false, || false).await? {
+                return Ok(false);
+            }
+        }
+        for node in self.cluster.without_process() {
+            note(&format!("{node} exited after the heal{}", log_tail(&self.cluster.log(node))));
+        }
+        for (node, lasted) in self.cluster.booting().collect::<Vec<_>>() {
+            let tail = log_tail(&self.cluster.log(node));
+            note(&format!("{node} is still booting after {} s{tail}", lasted.as_secs()));
+            // Warren boots within seconds, so `liveness` judges this node as one that runs and refuses clients.
+            if self.serves_untouched && self.cluster.cancel_boot(node) {
+                self.recorder.record(EventKind::NodeUp { node });
+            }
+        }
+        Ok(true)
     }
 
     /// Begins the timeline: steps are timed from now. `cast`: the scenario's own clients, if they are there.
@@ -136,7 +213,7 @@ impl Ground {
     fn record_exits(&mut self) -> Result<(), LiveError> {
         let exited = self.cluster.exited()?;
         if let Some(timeline) = &mut self.timeline {
-            exited.into_iter().for_each(|node| timeline.node_exited(node));
+            exited.into_iter().for_each(|node| timeline.node_exited(node, &mut self.cluster));
         }
         Ok(())
     }
@@ -211,4 +288,17 @@ impl Ground {
         history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
         (history, faults)
     }
+}
+
+/// The scenario without policies for the queues of `definitions`: they would compete with the file's own policies.
+fn without_policies_of(definitions: Option<&Value>, scenario: &Scenario) -> Scenario {
+    let mut scenario = scenario.clone();
+    let defined = definitions.and_then(|file| file["queues"].as_array()).map(Vec::as_slice).unwrap_or_default();
+    for queue in scenario.queues.iter_mut().filter(|queue| defined.iter().any(|entry| entry["name"] == queue.name)) {
+        queue.rules.by_policy = false;
+        if queue.kind == QueueKind::Mirrored {
+            queue.kind = QueueKind::Classic;
+        }
+    }
+    scenario
 }

@@ -17,10 +17,15 @@ mod existing;
 mod faults;
 mod ground;
 mod growth;
+mod http_api;
 mod machine;
+mod management;
+mod passwords;
 mod platter;
 mod possible;
+mod queue_names;
 mod rabbitmq;
+mod readiness;
 mod real;
 mod stage;
 mod standstill;
@@ -29,7 +34,7 @@ mod wires;
 
 use std::{
     cell::RefCell,
-    io,
+    io::{self, Write},
     path::{Path, PathBuf},
     process::ExitStatus,
     rc::Rc,
@@ -37,7 +42,7 @@ use std::{
     time::Duration,
 };
 
-use ::warren::platform::NodeId;
+use ::warren::{platform::NodeId, routing::ROOT};
 use ferret_reports::RunRecord;
 use tokio::task::LocalSet;
 
@@ -50,8 +55,12 @@ use crate::{
 pub use app::{App, REPEATS, UNCONFIRMED, VARIABLES, were};
 pub use cluster::Cluster;
 pub use existing::{Commands, Door};
+pub(crate) use http_api::HttpApi;
+pub(crate) use management::check_api;
+pub(crate) use passwords::{mask_passwords, mask_urls_in};
 pub use possible::{impossible, refused, unmeasured};
 pub use rabbitmq::installed as rabbitmq_installed;
+pub(crate) use rabbitmq::unsupported;
 pub use real::{now, sleep};
 pub use warren::{NodePlan, run_node};
 
@@ -62,6 +71,23 @@ type View = Rc<RefCell<ClusterView>>;
 const ASK: Duration = Duration::from_millis(200);
 /// A new cluster takes clients after some seconds; a busy machine may need more.
 const READY_LIMIT: Duration = Duration::from_secs(120);
+
+/// The settings of a new cluster that are not in its scenario.
+struct StartOptions<'a> {
+    /// Receives the leaders and members of the queues.
+    view: &'a View,
+    wires: wires::Wires,
+    /// The virtual host to which the scenario's queue names refer.
+    vhost: &'a str,
+    /// Whether an application replaces the scenario's own clients.
+    has_app: bool,
+}
+
+/// Prints a note on standard error while a run is under way.
+fn note(text: &str) {
+    // A closed stream must not end the run.
+    let _ = writeln!(io::stderr(), "ferret: {text}");
+}
 
 /// What a node's process runs.
 #[derive(Clone, Debug)]
@@ -103,10 +129,10 @@ pub async fn start(broker: &Broker, nodes: u32, folder: &Path) -> Result<(Option
     );
     let scenario = Scenario::parse("load", &text).expect("this is a scenario");
     std::fs::create_dir_all(folder).map_err(LiveError::io(format!("write to {}", folder.display())))?;
-    let beside = (&View::default(), wires::Wires::none());
+    let options = StartOptions { view: &View::default(), wires: wires::Wires::none(), vhost: ROOT, has_app: false };
     let mut cluster = match broker {
-        Broker::Warren(program) => warren::start(program.first(), folder, &scenario, beside).await?,
-        Broker::RabbitMq(server) => rabbitmq::start(server.first(), &scenario, folder, beside).await?.0,
+        Broker::Warren(program) => warren::start(program.first(), folder, &scenario, options).await?,
+        Broker::RabbitMq(server) => rabbitmq::start(server.first(), &scenario, folder, options).await?.0,
         Broker::Existing(doors, _) => return Ok((None, doors.clone())),
     };
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();

@@ -3,12 +3,14 @@
 
 use std::{cell::Cell, path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
+use ferret_reports::Verdict;
 use warren::platform::{NodeId, real::RealPlatform};
 
 use super::{
     Broker, Live, LiveError,
     clients::{Cast, Clients},
     ground::{Ground, STEP},
+    note, rabbitmq,
 };
 use crate::{
     history::nanos,
@@ -29,11 +31,20 @@ pub async fn play(
     (broker, folder): (&Broker, &Path),
     stop: &AtomicBool,
 ) -> Result<Live, LiveError> {
-    let mut ground = Ground::prepare(scenario, (broker, folder), run::names(scenario)).await?;
+    let mut ground = Ground::prepare_for_own_clients(scenario, (broker, folder), run::names(scenario)).await?;
     let complete = play_on(&mut ground, seed, folder, stop).await?;
     let (broker, standstills, zero) = (ground.broker.clone(), ground.standstills.clone(), ground.zero);
+    let booting: Vec<_> = ground.cluster.booting().filter(|_| complete).collect();
     let (history, faults) = ground.finish();
     let (mut record, history) = run::judged_from_outside(scenario, seed, history, faults, !complete);
+    for (node, lasted) in booting {
+        record.verdict = record.verdict.max(Verdict::Undecided);
+        let seconds = lasted.as_secs();
+        record.reasons.push(format!("{node} was still booting {seconds} s after its start: see nodes/{node}.log"));
+    }
+    if let Some(text) = rabbitmq::default_limit_note(scenario, &history) {
+        note(&text);
+    }
     record.broker = Some(broker);
     standstills.explain(&mut record, zero);
     Ok(Live { record, history })
@@ -62,11 +73,18 @@ async fn play_on(ground: &mut Ground, seed: u64, folder: &Path, stop: &AtomicBoo
     ground.zero = recorder.now();
     floor.load_began.set(Some(ground.zero));
     ground.begin_faults(seed, Some(Cast { clients, groups, conducts }));
-    if !ground.wait(stop, scenario.run.duration, true, || false).await? {
-        return Ok(false);
+    // The load is extended by the time for which rolling restarts wait, so that they reach every node.
+    while recorder.now().0 - ground.zero.0 < nanos(scenario.run.duration + ground.timeline_delay()) {
+        if !ground.wait(stop, STEP, true, || false).await? {
+            return Ok(false);
+        }
     }
     floor.phase.set(Phase::Settle);
     ground.heal()?;
+    // The liveness bound counts from the moment at which the last node serves.
+    if !ground.wait_for_boots(stop).await? {
+        return Ok(false);
+    }
     let healed = recorder.now();
     let limit = scenario.run.liveness.max(SETTLE_SILENCE) + scenario.run.publish_timeout;
     let (mut last_progress, mut silent_since) = (0, healed);

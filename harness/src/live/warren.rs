@@ -11,14 +11,15 @@ use warren::{
     node::{Config, Definitions},
     operator::{self, Reply, Request},
     platform::{NodeId, real::RealAsker},
-    process,
+    process, routing,
 };
 
 use super::{
-    ASK, LiveError, View,
+    ASK, LiveError, StartOptions, View,
     cluster::{Cluster, Launch, free_ports},
+    management::Management,
+    queue_names::QueueNames,
     real::{sleep, spawn},
-    wires::Wires,
 };
 use crate::{
     scenario::{CONSUMER_TIMEOUT, Scenario},
@@ -91,11 +92,11 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
 }
 
 /// Starts the scenario's nodes, each with the program `program`, and goes on asking them who leads what.
-pub async fn start(
+pub(super) async fn start(
     program: &Path,
     folder: &Path,
     scenario: &Scenario,
-    (view, wires): (&View, Wires),
+    StartOptions { view, wires, vhost, .. }: StartOptions<'_>,
 ) -> Result<Cluster, LiveError> {
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let mut free = free_ports(2 * nodes.len()).await?.into_iter();
@@ -135,16 +136,28 @@ pub async fn start(
     for node in nodes {
         cluster.start_node(node)?;
     }
-    watch(view.clone(), ports.into_values().map(|[_, meeting]| meeting).collect());
+    let addresses: Vec<String> = ports.into_values().map(|[_, meeting]| meeting).collect();
+    cluster.management = Management::Operator(addresses.clone());
+    watch(view.clone(), QueueNames::new(vhost), addresses);
     Ok(cluster)
 }
 
-fn watch(view: View, desks: Vec<String>) {
+fn watch(view: View, mut names: QueueNames, desks: Vec<String>) {
     spawn(async move {
         let asker = RealAsker::new();
         loop {
             let told = operator::ask(&asker, &desks, &Request::Members, Duration::from_secs(2)).await;
-            if let Ok(Reply::Members(groups)) = told {
+            if let Ok(Reply::Members(mut groups)) = told {
+                // Register all queues first: the view must not compare the terms of two queues with the same name.
+                for (vhost, queue) in groups.iter().filter_map(|group| group.queue.as_deref()).map(routing::split) {
+                    names.selects(vhost, queue);
+                }
+                groups.retain_mut(|group| {
+                    let Some(full_name) = group.queue.take() else { return true };
+                    let (vhost, queue) = routing::split(&full_name);
+                    group.queue = Some(queue.to_owned());
+                    names.selects(vhost, queue)
+                });
                 view.borrow_mut().told(&groups);
             }
             sleep(ASK).await;

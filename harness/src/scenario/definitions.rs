@@ -7,6 +7,7 @@
 mod broker;
 mod outline;
 mod plan;
+mod source;
 mod tables;
 mod ways;
 
@@ -46,6 +47,9 @@ const NAMING: [&str; 10] = [
     "swarm",
 ];
 
+/// The tables of a scenario's own clients.
+const CLIENTS: [&str; 6] = ["publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
+
 /// What a scenario says that its definitions depend on.
 struct Setting {
     nodes: u64,
@@ -79,7 +83,6 @@ pub(crate) fn written_out(
         read(&file).map_err(|error| refused(error.to_string(), Some("the path begins at the scenario's folder")))?;
     let vhost = cluster.and_then(|cluster| cluster.get("vhost")).and_then(|vhost| vhost.get_ref().as_str());
     let mentions = mentions(document);
-    let broker = Broker::read(&json, vhost, &mentions).map_err(|(label, help)| refused(label, help))?;
     let setting = Setting {
         nodes: cluster.and_then(|it| it.get("nodes")?.get_ref().as_integer()?.as_str().parse().ok()).unwrap_or(3),
         load: document
@@ -87,7 +90,16 @@ pub(crate) fn written_out(
             .and_then(|run| duration(run.get_ref().as_table()?.get("duration")?.get_ref().as_str()?).ok())
             .unwrap_or_default(),
     };
-    let tables = broker.tables(&mentions, &setting);
+    // An application gets the whole file, so a scenario without clients need not be able to express it.
+    let for_application = !CLIENTS.iter().any(|table| document.contains_key(*table));
+    let tables = match Broker::read(&json, vhost, &mentions) {
+        Ok(broker) => match broker.tables(&mentions, &setting) {
+            tables if for_application && !tables.problems.is_empty() => broker.queue_names(&mentions),
+            tables => tables,
+        },
+        Err(_) if for_application && source::has_only_settings(&json) => Tables::default(),
+        Err((label, help)) => return Err(refused(label, help)),
+    };
     if !tables.problems.is_empty() {
         let mut problems = Problems::new(path, &text);
         for (message, label) in &tables.problems {

@@ -3,6 +3,7 @@
 mod arguments;
 pub(super) mod asked;
 pub(super) mod brokers;
+pub(super) mod masked;
 mod node;
 mod repeated;
 mod simulated;
@@ -10,7 +11,7 @@ mod told;
 
 use std::{collections::BTreeSet, fs, io, path::Path, thread};
 
-use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, Verdict};
+use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, UnmadeRun, Verdict};
 
 pub(crate) use self::{
     arguments::LiveArgs,
@@ -83,6 +84,11 @@ pub(crate) fn live(
         Ok(trials) => trials,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
+    let (skipped, trials): (Vec<_>, Vec<_>) = trials.into_iter().partition(|trial| trial.unsupported.is_some());
+    let skipped = report_skipped(skipped, args.seed, streams)?;
+    if trials.is_empty() {
+        return refuse("no scenario can run on this broker", exit::USAGE, format, streams);
+    }
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
     let artifacts = match Artifacts::anew(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
@@ -101,7 +107,7 @@ pub(crate) fn live(
         if interrupt.asked() || artifacts.unwritten().is_some() {
             break;
         }
-        let Trial { scenario, broker, simulated, again } = &trials[run.scenario as usize];
+        let Trial { scenario, broker, simulated, again, .. } = &trials[run.scenario as usize];
         let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
         let Live { mut record, history } = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
             Ok(live) => live,
@@ -155,7 +161,7 @@ pub(crate) fn live(
         verdict,
     };
     artifacts.write_sweep(&sweep);
-    artifacts.write_summary(&records, (&sweep, &Unmade::default()), Summary::Runs);
+    artifacts.write_summary(&records, (&sweep, &skipped), Summary::Runs);
     let cut_short = records.iter().filter(|record| record.verdict == Verdict::Incomplete).count();
     let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count() - cut_short;
     write!(
@@ -166,9 +172,23 @@ pub(crate) fn live(
             artifacts.run_folder(&folders[scenario], record.seed)
         })
     )?;
-    let rest = if cut_short > 0 { format!(", {cut_short} cut short") } else { String::new() };
+    let mut rest = if cut_short > 0 { format!(", {cut_short} cut short") } else { String::new() };
+    if !skipped.runs.is_empty() {
+        rest += &format!(", {} skipped", skipped.runs.len());
+    }
     writeln!(streams.out, "{failed} of {} runs on real processes failed{rest}", records.len())?;
     artifacts.conclude(verdict.exit_code(), format, streams)
+}
+
+/// Prints the scenarios that the broker cannot run, and returns them for the reports.
+fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> io::Result<Unmade> {
+    let mut skipped = Unmade { why: "this version of the broker lacks a feature".to_owned(), runs: Vec::new() };
+    for Trial { scenario, unsupported, .. } in trials {
+        writeln!(streams.out, "{:<17} {}: {}", "skipped", scenario.name, unsupported.unwrap_or_default())?;
+        skipped.runs.push(UnmadeRun { scenario: scenario.name, path: scenario.path, seed });
+    }
+    streams.out.flush()?;
+    Ok(skipped)
 }
 
 /// One run. The nodes' logs stay, what they stored does not.

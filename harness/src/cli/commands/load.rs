@@ -5,7 +5,10 @@ use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 use clap::{Args, ValueEnum};
 use ferret_reports::{LOAD_VERSION, LoadRecord, LoadTurn, LoadedBroker, compared, grouped, render_load_html};
 
-use super::{live::asked::Asked, options::budget_parser};
+use super::{
+    live::{asked::Asked, masked::Masked},
+    options::budget_parser,
+};
 use crate::{
     cli::{
         exit,
@@ -44,11 +47,15 @@ thread of this machine: some ten thousand messages a second are the most that th
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret load --help` for examples.")]
 pub(crate) struct LoadArgs {
     /// What to measure: warren, rabbitmq (the one installed here), or the URL of a broker that runs already
-    #[arg(value_name = "BROKER", default_value = "warren")]
+    #[arg(value_name = "BROKER", default_value = "warren", value_parser = Masked(str::parse::<Asked>))]
     broker: Asked,
 
+    /// Catches a second URL, which clap would quote with its password.
+    #[arg(hide = true, value_name = "BROKER", value_parser = Masked(second_broker))]
+    _second_broker: Option<String>,
+
     /// What to measure in turns with it
-    #[arg(long, value_name = "BROKER")]
+    #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<Asked>))]
     compare: Vec<Asked>,
 
     /// Nodes of a cluster that is started for this
@@ -106,6 +113,10 @@ pub(crate) struct LoadArgs {
 enum Kind {
     Quorum,
     Classic,
+}
+
+fn second_broker(_: &str) -> Result<String, &'static str> {
+    Err("write --compare before a second broker, and commas between the nodes of one cluster")
 }
 
 fn body_parser(text: &str) -> Result<usize, String> {

@@ -2,46 +2,38 @@
 //!
 //! Nodes find each other through port mappers of ours (`epmd`), and so through the wires, which can be cut.
 
-mod api;
 mod epmd;
+mod features;
+mod installation;
+mod leaders;
+mod policies;
 
 use std::{
     collections::BTreeMap,
-    env, fs,
+    fs,
     io::{self, Read, Write},
     os::unix::fs::OpenOptionsExt,
-    path::{Path, PathBuf, absolute},
+    path::{Path, absolute},
 };
 
 use hyper::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::{Map, json};
 use warren::platform::NodeId;
 
+pub(crate) use self::features::unsupported;
+pub use self::installation::installed;
+pub(super) use self::{installation::search_path, policies::default_limit_note};
 use super::{
-    ASK, LiveError, READY_LIMIT, View,
+    LiveError, READY_LIMIT, StartOptions,
     cluster::{Cluster, Launch, free_ports},
-    real::{sleep, spawn},
-    wires::Wires,
+    http_api::{ApiError, HttpApi},
+    management::Management,
+    readiness::OVERVIEW,
 };
-use crate::{
-    scenario::{CONSUMER_TIMEOUT, QueueKind, Scenario},
-    workload::policies::{MIRRORED, policies},
-};
+use crate::scenario::{CONSUMER_TIMEOUT, Scenario};
 
-const PROGRAM: &str = "rabbitmq-server";
 /// Longer than any run: a year.
 const NO_TIMEOUT_MS: u128 = 365 * 86_400_000;
-/// Where Debian keeps the program itself; what it has in PATH only runs it as another user.
-const DEBIAN: &str = "/usr/lib/rabbitmq/bin";
-
-/// The `rabbitmq-server` of this machine.
-pub fn installed() -> Option<PathBuf> {
-    let home = env::var_os("RABBITMQ_HOME").map(|home| Path::new(&home).join("sbin"));
-    let path = env::var_os("PATH").unwrap_or_default();
-    let folders = home.into_iter().chain([PathBuf::from(DEBIAN)]).chain(env::split_paths(&path));
-    folders.map(|folder| folder.join(PROGRAM)).find(|program| program.is_file())
-}
 
 /// The ports of a node.
 struct Ports {
@@ -53,11 +45,11 @@ struct Ports {
 
 /// Starts the scenario's nodes with the program `server`, and goes on asking them who leads what. Also gives the
 /// broker's version.
-pub async fn start(
+pub(super) async fn start(
     server: &Path,
     scenario: &Scenario,
     folder: &Path,
-    (view, wires): (&View, Wires),
+    StartOptions { view, wires, vhost, has_app }: StartOptions<'_>,
 ) -> Result<(Cluster, String), LiveError> {
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let folder = absolute(folder).map_err(LiveError::io("find the folder"))?;
@@ -78,7 +70,7 @@ pub async fn start(
         }
         let mapper = epmd::open(known).await.map_err(LiveError::io("open a port"))?;
         let data = folder.join(node.to_string());
-        let settings = settings(&wanted(scenario), nodes[0], own, &folder.join(format!("{node}.log")));
+        let settings = settings(&wanted(scenario), nodes[0], own, &cluster.log(node));
         write_settings(&data, &settings, &secret).map_err(LiveError::io(format!("write to {}", data.display())))?;
         let launch = Launch {
             program: server.to_owned(),
@@ -87,7 +79,9 @@ pub async fn start(
             data,
         };
         cluster.add(node, launch, own.clients.clone())?;
+        cluster.node_apis.insert(node, HttpApi::as_guest(own.api.clone()));
     }
+    cluster.set_variable("PATH", &search_path(server));
     // The first one begins the cluster, and the others join it.
     for nodes in [&nodes[..1], &nodes[1..]] {
         for node in nodes {
@@ -95,15 +89,20 @@ pub async fn start(
         }
         cluster.ready(nodes, READY_LIMIT).await?;
     }
-    let apis: Vec<String> = ports.into_values().map(|ports| ports.api).collect();
-    let refused = |why: String| LiveError::Refused { why, logs: folder.display().to_string() };
-    mirror(scenario, &apis[0]).await.map_err(refused)?;
-    for (name, policy) in policies(scenario, nodes[0]) {
-        let path = format!("/api/policies/%2F/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
-        api::call(&apis[0], Method::PUT, &path, policy.to_string()).await.map_err(refused)?;
+    let apis: Vec<HttpApi> = cluster.node_apis.values().cloned().collect();
+    let refused = |error: ApiError| LiveError::Refused { why: error.to_string(), logs: folder.display().to_string() };
+    let overview = apis[0].get(OVERVIEW, READY_LIMIT).await.map_err(refused)?;
+    let version = overview["rabbitmq_version"].as_str().unwrap_or("of unknown version");
+    // A custom start script hides the version until now.
+    if let Some(why) = features::removed_feature(scenario, version) {
+        return Err(LiveError::io(format!("run `{}`", scenario.name))(io::Error::other(why)));
     }
-    let version = api::version(&apis[0]).await.map_err(refused)?;
-    watch(view.clone(), apis);
+    for (name, policy) in policies::for_scenario(scenario, !has_app && features::is_at_least_4(version)) {
+        let path = format!("/api/policies/%2F/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
+        apis[0].call(Method::PUT, &path, policy.to_string(), READY_LIMIT).await.map_err(refused)?;
+    }
+    cluster.management = Management::Http(apis.clone());
+    leaders::watch(view, vhost, apis, nodes.iter().map(|node| (*node, cluster.log(*node))).collect());
     Ok((cluster, format!("RabbitMQ {version}")))
 }
 
@@ -184,36 +183,6 @@ fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'st
         ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),
         ("RABBITMQ_ENABLED_PLUGINS_FILE", file("plugins")),
     ]
-}
-
-/// Has the scenario's mirrored queues mirrored.
-async fn mirror(scenario: &Scenario, api: &str) -> Result<(), String> {
-    // One policy counts for a queue: where it has another, that one says it too.
-    let mirrored = scenario.queues.iter().filter(|it| it.kind == QueueKind::Mirrored && !it.rules.by_policy);
-    let names: Vec<String> = mirrored.map(|queue| queue.name.replace('.', "\\.")).collect();
-    if names.is_empty() {
-        return Ok(());
-    }
-    let policy = json!({
-        "pattern": format!("^({})$", names.join("|")),
-        "definition": Map::from_iter(MIRRORED.map(|(key, value)| (key.to_owned(), value.into()))),
-        "apply-to": "queues",
-    });
-    api::call(api, Method::PUT, "/api/policies/%2F/ferret-mirrored", policy.to_string()).await.map(drop)
-}
-
-fn watch(view: View, apis: Vec<String>) {
-    spawn(async move {
-        for turn in 1.. {
-            for api in &apis {
-                if let Ok(groups) = api::queues(api, turn).await {
-                    view.borrow_mut().told(&groups);
-                    break;
-                }
-            }
-            sleep(ASK).await;
-        }
-    });
 }
 
 #[cfg(test)]

@@ -5,7 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use fancy_regex::Regex;
 use serde_json::{Map, Value as Json};
 
-use super::{Setting, plan::Plan, tables::Tables};
+use super::{
+    Setting,
+    plan::Plan,
+    source::cluster_export,
+    tables::{Table, Tables},
+};
 
 /// The virtual host that every broker begins with.
 const ROOT: &str = "/";
@@ -106,7 +111,7 @@ impl Broker {
     /// # Errors
     /// If the text has no definitions, or it is not clear of which virtual host they are to be; with help.
     pub(super) fn read(text: &str, vhost: Option<&str>, mentions: &Mentions) -> Result<Self, Refused> {
-        let json: Json = serde_json::from_str(text).map_err(|error| (format!("it is not JSON: {error}"), None))?;
+        let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|why| (why, None))?;
         let list = |name: &str| json[name].as_array().map(Vec::as_slice).unwrap_or_default();
         if LISTS.iter().all(|name| list(name).is_empty()) {
             let help = "export them with `rabbitmqctl export_definitions FILE`, or in the console";
@@ -163,6 +168,16 @@ impl Broker {
             (queues, exchanges) = (self.queues.keys().collect(), self.exchanges.keys().collect());
         }
         plan.finish(&queues, &exchanges)
+    }
+
+    /// Tables with only a name, for the queues that the scenario mentions, or else for the first queue.
+    pub(super) fn queue_names(&self, mentions: &Mentions) -> Tables {
+        let mut names: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
+        if names.is_empty() && mentions.queues.is_empty() {
+            names.extend(self.queues.keys().next());
+        }
+        names.retain(|name| !mentions.queues.contains(*name));
+        Tables { queues: names.into_iter().map(|name| Table::named(name)).collect(), ..Tables::default() }
     }
 
     /// The arguments of a queue with what the policies say that count for it, and whether only those say what becomes

@@ -2,10 +2,16 @@
 
 use std::{ffi::OsString, num::NonZeroU32, path::PathBuf, time::Duration};
 
-use clap::Args;
+use clap::{Args, ValueHint};
 
-use super::asked::Asked;
-use crate::{cli::commands::options::budget_parser, live::VARIABLES};
+use super::{
+    asked::Asked,
+    masked::{Masked, scenario_path},
+};
+use crate::{
+    cli::commands::options::budget_parser,
+    live::{HttpApi, VARIABLES, mask_passwords},
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -30,7 +36,7 @@ Examples:
       {\"kill\": {\"node\": \"leader:orders\"}, \"for\": \"3s\"}, then GET $FERRET_URL/verdict.
   ferret live builtin:live/from-tests.toml --serve
       The same cluster for whatever is started elsewhere, until Ctrl-C.
-  ferret live scenarios/live/mirrored-autoheal.toml --broker rabbitmq
+  ferret live builtin:live/isolated-follower.toml --broker rabbitmq
       Three nodes of the RabbitMQ that is installed here. No root, no Docker, no settings changed.
   ferret live builtin:live/killed-leader.toml --broker warren --broker rabbitmq --repeat 10
       Both in turns, with median and worst figures of each at the end.
@@ -58,14 +64,20 @@ Exit codes: as those of `ferret run`.";
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret live --help` for examples and what is possible.")]
 pub(crate) struct LiveArgs {
     /// Scenario files, or folders to search for `.toml` files
-    #[arg(required = true, value_name = "PATH")]
+    #[arg(required = true, value_name = "PATH", value_hint = ValueHint::AnyPath, value_parser = scenario_path())]
     pub(super) paths: Vec<PathBuf>,
 
     /// What to test: warren, rabbitmq (the one installed here), or the URLs of a cluster that runs already
     ///
     /// Given more than once, each scenario is run on each of them in turns. [default: warren]
-    #[arg(long = "broker", value_name = "BROKER")]
+    #[arg(long = "broker", value_name = "BROKER", value_parser = Masked(str::parse::<Asked>))]
     pub(super) brokers: Vec<Asked>,
+
+    /// The management API of your cluster, as http://USER:PASSWORD@HOST:15672
+    ///
+    /// Ferret reads queues, bindings and policies from it, and changes nothing. The user must be an administrator.
+    #[arg(long, value_name = "URL", value_parser = Masked(str::parse::<HttpApi>))]
+    pub(super) api: Option<HttpApi>,
 
     /// Begin with this older version: a `ferret` or `rabbitmq-server`. Nodes that start again are upgraded
     #[arg(long, value_name = "PROGRAM")]
@@ -100,7 +112,7 @@ pub(crate) struct LiveArgs {
     pub(super) skip_impossible: bool,
 
     /// Give the command the first node's URL under this name too; NAME=AMQP_HOST gives it the host
-    #[arg(long = "env", value_name = "NAME", value_parser = variable, requires = "command")]
+    #[arg(long = "env", value_name = "NAME", value_parser = Masked(variable), requires = "command")]
     pub(super) variables: Vec<String>,
 
     /// Only keep the cluster up, and print where it is; Ctrl-C or POST /end gives the verdict
@@ -126,13 +138,14 @@ pub(crate) struct LiveArgs {
 
 /// `NAME`, or `NAME=AMQP_HOST` with any variable that a command is given.
 fn variable(text: &str) -> Result<String, String> {
-    let (name, of) = text.split_once('=').unwrap_or((text, VARIABLES[0]));
+    let masked = mask_passwords(text);
+    let (name, of) = masked.split_once('=').unwrap_or((&masked, VARIABLES[0]));
     match (name, VARIABLES.contains(&of)) {
         ("", _) => Err("it has no name".to_owned()),
         _ if name.contains(char::is_whitespace) => {
             Err(format!("no variable is called `{name}`: there is a space in it"))
         }
-        (_, true) => Ok(text.to_owned()),
+        (_, true) => Ok(masked.clone()),
         (_, false) => Err(format!(
             "`{of}` is none of {}. Set variables of your own before the call: {name}=… ferret live …",
             VARIABLES.join(", ")

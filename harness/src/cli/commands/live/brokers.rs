@@ -60,6 +60,8 @@ pub(super) struct Trial {
     pub simulated: Option<Scenario>,
     /// The command that does the same again, though not to the microsecond.
     pub again: String,
+    /// Why this version of the broker cannot run the scenario, if it cannot.
+    pub unsupported: Option<String>,
 }
 
 /// Every scenario on every broker.
@@ -93,15 +95,26 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
         let (path, from) = (&scenario.path, scenario.from.as_deref().unwrap_or_default());
         return Ok(Err(format!("{path} begins with Warren {from}: name a `ferret` of that build by --from PROGRAM")));
     }
+    if let Some(api) = &args.api {
+        if brokers.iter().filter(|asked| matches!(asked, Asked::Existing(_))).count() != 1 {
+            return Ok(Err("--api needs exactly one running cluster: name it with --broker URL,URL,URL".to_owned()));
+        }
+        if let Err(why) = live::check_api(api) {
+            return Ok(Err(why));
+        }
+    }
     let has_app = args.serve || !args.command.is_empty();
     for asked in brokers {
         if let Some(why) = asked.lacks_nodes(scenarios) {
             return Ok(Err(why));
         }
-        let broker = match asked.broker(commands(args), args.from.clone())? {
+        let mut broker = match asked.broker(commands(args), args.from.clone())? {
             Ok(broker) => broker,
             Err(why) => return Ok(Err(why)),
         };
+        if let Broker::Existing(doors, _) = &mut broker {
+            doors.iter_mut().for_each(|door| door.set_api(args.api.clone()));
+        }
         for scenario in scenarios {
             let steps = live::impossible(scenario, &broker, has_app);
             impossible.extend(
@@ -123,7 +136,8 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
             if brokers.len() > 1 {
                 scenario.name = format!("{}.{}", scenario.name, asked.word());
             }
-            trials.push(Trial { scenario, broker: broker.clone(), simulated, again });
+            let unsupported = live::unsupported(&scenario, &broker, has_app);
+            trials.push(Trial { scenario, broker: broker.clone(), simulated, again, unsupported });
         }
     }
     if !impossible.is_empty() && !args.skip_impossible {
@@ -140,9 +154,11 @@ fn again(scenario: &Scenario, asked: &Asked, args: &LiveArgs) -> String {
     let broker = (!matches!(asked, Asked::Warren)).then(|| asked.to_string());
     let lasts = args.lasts.map(|lasts| format!("{}s", lasts.as_secs_f64()));
     let older = args.from.as_ref().map(|older| older.display().to_string());
+    let api = args.api.as_ref().filter(|_| matches!(asked, Asked::Existing(_))).map(ToString::to_string);
     let flags = [
         ("--from", &older),
         ("--broker", &broker),
+        ("--api", &api),
         ("--kill", &args.kill),
         ("--start", &args.start),
         ("--pause", &args.pause),
@@ -157,5 +173,5 @@ fn again(scenario: &Scenario, asked: &Asked, args: &LiveArgs) -> String {
         words.push("--".to_owned());
         words.extend(args.command.iter().map(|word| quoted(&word.to_string_lossy())));
     }
-    words.join(" ")
+    live::mask_urls_in(&words.join(" "))
 }
