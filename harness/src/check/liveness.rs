@@ -12,7 +12,7 @@
 //! Then a recoverability oracle: with a majority of nodes, or of some group's voters, gone at the end, or with one that
 //! lost what it had synced, nothing more is owed. Else, each only where the history lasts long enough to tell:
 //! - every member runs, unless faults are to blame that it does not;
-//! - a publish whose channel lives, and whose publisher waits, has an outcome;
+//! - a publish whose channel lives, and whose publisher waits, has an outcome (see also [`unanswered`]);
 //! - every group has a leader;
 //! - every running replica has applied what any replica had applied one bound before the end;
 //! - no message is still assigned to a process that is gone, or to a node whose clients have all left;
@@ -40,6 +40,7 @@ pub(crate) mod parted;
 mod stalled;
 mod standstill;
 mod starvation;
+mod unanswered;
 mod unburied;
 mod unreclaimed;
 mod unsent;
@@ -71,6 +72,7 @@ use crate::{
             stalled::stalled_leader,
             standstill::standstill,
             starvation::{Holder, Key, Mirrored, mirror},
+            unanswered::unanswered,
             unburied::unburied,
             unreclaimed::unreclaimed,
             unsent::unsent,
@@ -117,6 +119,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let mut watch = Watch { ledger, running, healed, due, patience, end, checked };
     let broken = watch
         .members(&fallen)
+        .or_else(|| unanswered(ledger, bound))
         .or_else(|| watch.outcomes())
         .or_else(|| watch.leaders())
         .or_else(|| watch.convergence())

@@ -34,7 +34,7 @@ const TARGET_WAIT: Duration = Duration::from_secs(10);
 /// After this, an application's own queue is meant, whatever its name.
 const OWN_NAME_WAIT: Duration = Duration::from_secs(1);
 
-/// A node that was told to stop is killed after this.
+/// A node is killed this long after SIGTERM.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
 /// A fault under way.

@@ -38,7 +38,7 @@ pub const STEP: Duration = Duration::from_millis(10);
 pub struct Ground {
     pub scenario: Rc<Scenario>,
     pub cluster: Cluster,
-    /// What is tested: "RabbitMQ 4.2.5".
+    /// The broker and its version: "RabbitMQ 4.2.5".
     pub broker: String,
     /// Whether the broker promises to serve clients of nodes that no fault touches.
     serves_untouched: bool,

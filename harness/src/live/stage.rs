@@ -66,7 +66,11 @@ async fn play_on(ground: &mut Ground, seed: u64, folder: &Path, stop: &AtomicBoo
     let platform =
         RealPlatform::new(NodeId(0), &folder).map_err(LiveError::io(format!("use the folder {}", folder.display())))?;
     let clients = Rc::new(Clients::new(platform, ground.cluster.wires.clone(), ground.doors()));
-    let (groups, conducts) = run::add_clients(&clients, &scenario, &floor, &ground.view);
+    // No client may close a channel because of a missing outcome: that would hide it from `liveness`.
+    let mut without_timeout = Scenario::clone(&scenario);
+    without_timeout.run.publish_timeout = Duration::MAX;
+    let (groups, conducts) = run::add_clients(&clients, &Rc::new(without_timeout), &floor, &ground.view);
+    conducts.values().for_each(|conduct| conduct.watch_stalled_channels(scenario.run.publish_timeout));
     if !ground.wait(stop, START_LIMIT, false, || recorder.milestones().published).await? {
         return Ok(false);
     }

@@ -20,6 +20,8 @@ pub struct Conduct {
     channels: Cell<u64>,
     /// Publishes that it should have held back.
     forced: Cell<u64>,
+    /// Replaces the plan's timeout, and keeps the channels that exceed it open.
+    stall_timeout: Cell<Option<Duration>>,
 }
 
 impl Conduct {
@@ -32,6 +34,15 @@ impl Conduct {
     /// Lets the publisher heed no limit, neither the broker's nor its own; or heed them again.
     pub fn ignore_flow(&self, ignores: bool) {
         self.ignores_flow.set(ignores);
+    }
+
+    /// After `timeout` without an outcome, the publisher reconnects but keeps listening on the old channel.
+    pub(crate) fn watch_stalled_channels(&self, timeout: Duration) {
+        self.stall_timeout.set(Some(timeout));
+    }
+
+    pub(super) fn stall_timeout(&self) -> Option<Duration> {
+        self.stall_timeout.get()
     }
 
     /// How many channels ended so.

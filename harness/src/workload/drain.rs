@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     history::{ChannelId, EventKind, QueueId, Settle},
-    scenario::Scenario,
+    scenario::{QueueKind, Scenario},
 };
 
 /// A queue that delivers nothing for so long is taken for empty, and asked by a get.
@@ -96,14 +96,58 @@ async fn drain_through<P: Platform>(
     floor: &Floor,
 ) -> Result<(), String> {
     let mut link = role.open(platform, floor, address).await?;
+    let refuses_get = refuses_get(role, &link);
+    if refuses_get {
+        // Silence means nothing before `basic.consume-ok`, which a link reports only if it is opened for that.
+        link.close().await;
+        let mut role = role.clone();
+        role.setup.tells_attached = true;
+        link = role.open(platform, floor, address).await?;
+    }
     let channel = floor.recorder.channel_opened(role.client, node);
-    let result = empty(platform, role, floor, &mut link, channel).await;
+    let result = match refuses_get {
+        true => empty_by_consuming(platform, role, floor, &mut link, channel).await,
+        false => empty(platform, role, floor, &mut link, channel).await,
+    };
     if result.is_ok() {
         link.close().await;
     }
     let reason = result.clone().err().unwrap_or_else(|| "found empty".into());
     floor.recorder.record(EventKind::ChannelLost { channel, reason });
     result
+}
+
+/// RabbitMQ refuses `basic.get` on a quorum queue with a single active consumer.
+fn refuses_get(role: &Role, link: &Link) -> bool {
+    role.setup.kind == QueueKind::Quorum
+        && role.setup.arguments.inner().contains_key("x-single-active-consumer")
+        && matches!(link, Link::Native(link) if link.product().starts_with("RabbitMQ"))
+}
+
+/// Consumes until the queue is silent. It counts as empty only if it has delivered nothing to this consumer.
+async fn empty_by_consuming<P: Platform>(
+    platform: &P,
+    role: &Role,
+    floor: &Floor,
+    link: &mut Link,
+    channel: ChannelId,
+) -> Result<(), String> {
+    let (queue, prefetch) = (role.queue, role.setup.prefetch);
+    floor.recorder.record(EventKind::Subscribe { channel, queue, prefetch, no_ack: false });
+    link.consume(&role.setup.queue, false);
+    let (mut timeout, mut result) = (ANSWER_TIMEOUT, Err("no answer to a consume within 5 s".to_owned()));
+    loop {
+        match next(platform, link, timeout).await {
+            Some(LinkEvent::Consuming(_)) => (timeout, result) = (SILENCE, Ok(())),
+            Some(LinkEvent::Delivered(incoming)) => {
+                take(floor, link, channel, queue, &incoming);
+                result = Err("not found empty yet".into());
+            }
+            Some(LinkEvent::Closed(reason)) => return Err(reason),
+            Some(_) => {}
+            None => return result,
+        }
+    }
 }
 
 /// Gets first: a queue that is empty needs no consumer. Otherwise consumes until silence, then asks again on a fresh

@@ -1,5 +1,7 @@
 //! A publisher with confirms: pipelined, at a steady rate, and honest about what it does not know.
 
+mod stalled;
+
 use std::{
     cell::Cell,
     collections::{BTreeMap, VecDeque},
@@ -15,6 +17,7 @@ use amq_protocol::{
 use rand_pcg::Pcg64;
 use warren::platform::{NodeId, Platform};
 
+use self::stalled::StalledChannel;
 use super::{
     Busy, Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, REOPEN_TIMEOUT, Role, beside,
     body::{self, BODY_BYTES_MIN},
@@ -81,7 +84,8 @@ impl PublisherPlan {
 pub async fn run<P: Platform>(platform: P, plan: PublisherPlan, floor: Rc<Floor>) {
     let _busy = Busy::new(&floor);
     let chance = Pcg64::new(u128::from(platform.random()), 0);
-    let mut publisher = Publisher { platform, plan, floor, chance, again: VecDeque::new(), blocked: false };
+    let (again, leaving) = Default::default();
+    let mut publisher = Publisher { platform, plan, floor, chance, again, blocked: false, leaving };
     publisher.run().await;
 }
 
@@ -94,6 +98,8 @@ struct Publisher<P: Platform> {
     again: VecDeque<(u64, u32)>,
     /// The broker has asked to hold back.
     blocked: bool,
+    /// The first channel has stalled, so the others must leave the connection too.
+    leaving: Rc<Cell<bool>>,
 }
 
 /// How the work over a channel ended, and why.
@@ -101,8 +107,17 @@ enum Over {
     /// The channel is gone; the connection stays.
     Channel(String),
     Connection(String),
+    /// The publisher leaves the channel open, with these publishes unanswered.
+    Stalled(Outstanding, String),
     /// There is nothing left to do.
     Done,
+}
+
+/// How the work on a link ended.
+enum LinkEnd {
+    Done,
+    Broken,
+    Stalled(StalledChannel),
 }
 
 /// Publishes without an outcome, by tag. Those that a crash leaves behind are unknown.
@@ -178,20 +193,30 @@ impl<P: Platform> Publisher<P> {
         let platform = self.platform.clone();
         while let Some((mut link, channel, node)) = role.connect(&platform, &floor, &mut hop, Phase::Settle).await {
             self.blocked = false;
+            self.leaving.set(false);
             let siblings = role.siblings(&platform, &floor, &link, node, self.plan.channels).await;
             let siblings: Vec<_> = siblings
                 .into_iter()
                 .map(|(mut link, channel)| {
                     let mut publisher = self.sibling();
                     beside(&platform, async move {
-                        publisher.work(&mut link, channel, node).await;
+                        if let LinkEnd::Stalled(stalled) = publisher.work(&mut link, channel, node).await {
+                            stalled.watch(&publisher.platform, link);
+                        }
                     })
                 })
                 .collect();
-            if !self.work(&mut link, channel, node).await {
-                link.hang_up();
+            match self.work(&mut link, channel, node).await {
+                LinkEnd::Done => drop(link),
+                LinkEnd::Broken => {
+                    link.hang_up();
+                    drop(link);
+                }
+                LinkEnd::Stalled(stalled) => {
+                    self.leaving.set(true);
+                    stalled.watch(&platform, link);
+                }
             }
-            drop(link);
             for sibling in siblings {
                 // An error means that it is gone, which is what is waited for.
                 let _ = sibling.await;
@@ -209,11 +234,12 @@ impl<P: Platform> Publisher<P> {
             chance: Pcg64::new(u128::from(self.platform.random()), 0),
             again: VecDeque::new(),
             blocked: self.blocked,
+            leaving: Rc::clone(&self.leaving),
         }
     }
 
-    /// Publishes over one channel after the other, as long as the connection lasts. Whether all is done.
-    async fn work(&mut self, link: &mut Link, mut channel: ChannelId, node: NodeId) -> bool {
+    /// Publishes over one channel after the other, as long as the connection lasts.
+    async fn work(&mut self, link: &mut Link, mut channel: ChannelId, node: NodeId) -> LinkEnd {
         let floor = self.floor.clone();
         loop {
             let open = OpenChannel::new(&floor, channel);
@@ -224,16 +250,20 @@ impl<P: Platform> Publisher<P> {
             match over {
                 Over::Done => {
                     open.lost("load stopped".into());
-                    return true;
+                    return LinkEnd::Done;
                 }
                 Over::Connection(reason) => {
                     open.lost(reason);
-                    return false;
+                    return LinkEnd::Broken;
+                }
+                Over::Stalled(outstanding, reason) => {
+                    outstanding.by_tag.values().for_each(|waiting| self.retry(waiting.message));
+                    return LinkEnd::Stalled(StalledChannel { outstanding, channel: open, reason });
                 }
                 Over::Channel(reason) => open.lost(reason),
             }
             if !self.reopen(link, channel).await {
-                return false;
+                return LinkEnd::Broken;
             }
             channel = floor.recorder.channel_reopened(self.plan.role.client, node);
         }
@@ -276,6 +306,7 @@ impl<P: Platform> Publisher<P> {
         let outstanding = &mut left.by_tag;
         let mut due = self.platform.now();
         let mut ending_since = None;
+        let timeout = self.plan.conduct.stall_timeout().unwrap_or(self.plan.timeout);
         if self.blocked {
             self.floor.recorder.record(EventKind::Blocked { channel });
         }
@@ -288,11 +319,18 @@ impl<P: Platform> Publisher<P> {
                 link.close().await;
                 return Over::Done;
             }
-            if outstanding.first_key_value().is_some_and(|(_, first)| now - first.since > self.plan.timeout) {
-                break Over::Connection(format!("no outcome within {:?}", self.plan.timeout));
+            if outstanding.first_key_value().is_some_and(|(_, first)| now - first.since > timeout) {
+                let reason = format!("no outcome within {timeout:?}");
+                match self.plan.conduct.stall_timeout() {
+                    Some(_) => return Over::Stalled(left, reason),
+                    None => break Over::Connection(reason),
+                }
             }
-            if ending_since.is_some_and(|since| now - since > self.plan.timeout) {
-                break Over::Connection(format!("the channel was not closed within {:?}", self.plan.timeout));
+            if self.leaving.get() {
+                return Over::Stalled(left, "hung up by its client".into());
+            }
+            if ending_since.is_some_and(|since| now - since > timeout) {
+                break Over::Connection(format!("the channel was not closed within {timeout:?}"));
             }
             due = due.max(now.saturating_sub(ARREARS_MAX));
             while loading
@@ -441,8 +479,13 @@ impl<P: Platform> Publisher<P> {
 
     fn settle(&mut self, message: MessageId, outcome: PublishOutcome) {
         self.floor.recorder.record(EventKind::PublishOutcome { message, outcome });
-        let again = matches!(outcome, PublishOutcome::Unknown | PublishOutcome::Nacked) && self.plan.retry;
-        if again && self.floor.phase.get() == Phase::Load {
+        if matches!(outcome, PublishOutcome::Unknown | PublishOutcome::Nacked) {
+            self.retry(message);
+        }
+    }
+
+    fn retry(&mut self, message: MessageId) {
+        if self.plan.retry && self.floor.phase.get() == Phase::Load {
             self.again.push_back((message.sequence, message.attempt + 1));
         }
     }

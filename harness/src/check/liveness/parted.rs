@@ -174,5 +174,12 @@ fn waiting(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, u64> {
             waiting.entry(attempt.channel).or_insert(ledger.time(attempt.published).0);
         }
     }
+    // A publisher in a live run keeps listening after its timeout, so all answers may have come, but late.
+    for attempt in ledger.attempts.iter().filter(|_| ledger.groups.is_empty()) {
+        let published = ledger.time(attempt.published).0;
+        if attempt.outcome.is_some_and(|(_, at)| ledger.time(at).0 - published >= PATIENCE_MIN) {
+            waiting.entry(attempt.channel).or_insert(published);
+        }
+    }
     waiting
 }

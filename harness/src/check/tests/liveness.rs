@@ -166,6 +166,22 @@ fn a_publish_on_a_living_channel_must_have_an_outcome() {
 }
 
 #[test]
+fn in_a_live_run_the_bound_of_a_publish_counts_from_the_end_of_its_fault() {
+    let end = |story: Story| story.healed().wait(20).drained();
+    let open = || story().hit(&[]).publish(m(1)).wait(30).over();
+    let overdue = "overdue publishes: 1 on channel 0 from pub-1 to n1";
+    end(open().wait(2).confirm(m(1))).accepted(Liveness);
+    end(open().wait(20).confirm(m(1))).rejected(Liveness, overdue);
+    end(open().wait(20).outcome(m(1), PublishOutcome::Unknown).lost(PUB)).rejected(Liveness, overdue);
+    // The bound does not run while a node boots or the connection is blocked.
+    end(open().down(N2, NodeDown::Killed).wait(20).up(N2).wait(2).confirm(m(1))).accepted(Liveness);
+    let blocked =
+        || open().event(EventKind::Blocked { channel: PUB }).wait(20).event(EventKind::Unblocked { channel: PUB });
+    end(blocked().wait(2).confirm(m(1))).accepted(Liveness);
+    end(blocked().wait(20).confirm(m(1))).rejected(Liveness, overdue);
+}
+
+#[test]
 fn a_queue_with_a_majority_must_have_a_leader() {
     let stepped = || run().tell(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
     stepped().healed().wait(20).drain_failed().rejected(Liveness, "orders had no leader since");

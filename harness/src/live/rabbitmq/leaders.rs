@@ -83,7 +83,7 @@ struct Tracker {
     names: QueueNames,
     nodes: Vec<NodeId>,
     /// The timestamp of the last election, by virtual host and queue. Terms cannot order elections, because they
-    /// start again when a queue is deleted and declared anew.
+    /// start again when a queue is deleted and redeclared.
     elections: BTreeMap<(String, String), String>,
 }
 

@@ -170,11 +170,11 @@ impl Broker {
         plan.finish(&queues, &exchanges)
     }
 
-    /// Tables with only a name, for the queues that the scenario mentions, or else for the first queue.
+    /// Tables with only a name, for the queues that the scenario mentions, or else for all queues.
     pub(super) fn queue_names(&self, mentions: &Mentions) -> Tables {
         let mut names: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
-        if names.is_empty() && mentions.queues.is_empty() {
-            names.extend(self.queues.keys().next());
+        if names.is_empty() {
+            names.extend(self.queues.keys());
         }
         names.retain(|name| !mentions.queues.contains(*name));
         Tables { queues: names.into_iter().map(|name| Table::named(name)).collect(), ..Tables::default() }
