@@ -1,5 +1,7 @@
 //! `ferret live`: real processes, and a real loss that must be told.
 
+mod clusters;
+
 use std::{
     collections::BTreeMap,
     fs::{self, Permissions},
