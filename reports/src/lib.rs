@@ -13,6 +13,7 @@ mod gate;
 mod history;
 mod html;
 mod junit;
+mod ledger;
 mod load;
 mod markdown;
 mod quantity;
@@ -31,10 +32,12 @@ pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};
 pub use html::render_load_html;
 pub use html::{
-    LinkedRun, POLICY as PAGE_POLICY, is_history_html, rejudge_run_html, render_calls_html, render_difference_html,
-    render_history_html, render_overview_html, render_run_html, render_scenario_html, render_store_html,
+    LinkedRun, POLICY as PAGE_POLICY, is_history_html, rejudge_run_html, render_application_html, render_calls_html,
+    render_difference_html, render_history_html, render_overview_html, render_run_html, render_scenario_html,
+    render_store_html,
 };
 pub use junit::{render_gate_junit, render_junit};
+pub use ledger::{Fate, MessageFate, MessageLedger, RunFile};
 pub use load::*;
 pub use markdown::{MARKDOWN_BYTES_MAX, render_gate_markdown, render_markdown};
 pub use quantity::{count as grouped, duration as took, size};
@@ -52,7 +55,12 @@ pub fn gate_schema() -> serde_json::Value {
     schemars::schema_for!(GateRecord).to_value()
 }
 
-/// The JSON schema of [`RunRecord`], which is what `run.json` holds.
+/// The JSON schema of `run.json`.
+pub fn run_file_schema() -> serde_json::Value {
+    schemars::schema_for!(RunFile<'_>).to_value()
+}
+
+/// The JSON schema of [`RunRecord`]: `run.json` without its ledger.
 pub fn record_schema() -> serde_json::Value {
     schemars::schema_for!(RunRecord).to_value()
 }

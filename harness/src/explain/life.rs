@@ -185,10 +185,20 @@ impl Narrator<'_> {
 
     fn attempt(&self, attempt: &Attempt) -> Try {
         let ledger = &self.ledger;
+        // In stored runs of applications, `Unowed` precedes the answer that the publisher received.
+        let received = |outcome, at: Position| match ledger
+            .history
+            .events
+            .get(at..at + 2)
+            .map(|pair| (&pair[0].kind, &pair[1].kind))
+        {
+            Some((EventKind::Unowed { .. }, EventKind::PublishOutcome { outcome, .. })) => *outcome,
+            _ => outcome,
+        };
         Try {
             at: ledger.time(attempt.published),
             through: ledger.channels.get(&attempt.channel).map(|channel| channel.node),
-            outcome: attempt.outcome.map(|(outcome, at)| (outcome, ledger.time(at))),
+            outcome: attempt.outcome.map(|(outcome, at)| (received(outcome, at), ledger.time(at))),
         }
     }
 

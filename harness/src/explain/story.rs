@@ -61,7 +61,9 @@ impl Story {
         if let (None, Some(result)) = (message, &broken) {
             prose.extend(narrator.causes(result));
         }
-        if let (true, Some(result)) = (lives.is_empty(), &broken) {
+        if let (true, Some(result)) = (lives.is_empty(), &broken)
+            && !result.name.starts_with("app-")
+        {
             // Where it speaks of a publisher, no other's message is of interest.
             let publishers = publishers_of(narrator, result);
             let (before, whose) = match publishers.iter().map(|(_, at)| *at).max() {
@@ -219,10 +221,11 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
         };
         let outcome = match attempt.outcome {
             Some((PublishOutcome::Confirmed, told)) => format!(", and confirmed at {}", at(told)),
-            Some((PublishOutcome::Nacked, told)) => format!(", and refused at {}", at(told)),
+            Some((PublishOutcome::Nacked, told)) => format!(", and nacked by the broker at {}", at(told)),
             Some((PublishOutcome::Returned, told)) => format!(", and returned at {}", at(told)),
+            Some((PublishOutcome::Unknown, told)) if told == attempt.at => ", without a confirm".to_owned(),
             Some((PublishOutcome::Unknown, told)) => {
-                format!("; at {} its publisher gave up waiting for an answer", at(told))
+                format!("; the attempt ended at {} without a confirm", at(told))
             }
             None => "; no answer ever came".to_owned(),
         };

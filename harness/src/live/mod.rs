@@ -43,7 +43,7 @@ use std::{
 };
 
 use ::warren::{platform::NodeId, routing::ROOT};
-use ferret_reports::RunRecord;
+use ferret_reports::{MessageLedger, RunRecord};
 use tokio::task::LocalSet;
 
 use crate::{
@@ -159,6 +159,17 @@ pub fn play(
     app: Option<&App<'_>>,
     stop: &AtomicBool,
 ) -> Result<Live, LiveError> {
+    play_with_ledger(scenario, seed, (broker, folder), app, stop).map(|(live, _)| live)
+}
+
+/// Like [`play`], and also returns the ledger of an application's messages.
+pub(crate) fn play_with_ledger(
+    scenario: &Scenario,
+    seed: u64,
+    (broker, folder): (&Broker, &Path),
+    app: Option<&App<'_>>,
+    stop: &AtomicBool,
+) -> Result<(Live, Option<MessageLedger>), LiveError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -166,15 +177,17 @@ pub fn play(
     let began = real::now();
     let live = LocalSet::new().block_on(&runtime, async {
         match app {
-            Some(app) => app::play(scenario, seed, (broker, folder), app, stop).await,
-            None => stage::play(scenario, seed, (broker, folder), stop).await,
+            Some(app) => {
+                app::play(scenario, seed, (broker, folder), app, stop).await.map(|(live, ledger)| (live, Some(ledger)))
+            }
+            None => stage::play(scenario, seed, (broker, folder), stop).await.map(|live| (live, None)),
         }
     });
     // Clients may still wait for an answer.
     runtime.shutdown_background();
-    let mut live = live?;
+    let (mut live, ledger) = live?;
     live.record.wall_seconds = began.elapsed().as_secs_f64();
-    Ok(live)
+    Ok((live, ledger))
 }
 
 /// Why a run on real processes could not be made, or not to its end.

@@ -53,6 +53,7 @@ pub use problem::{Problem, is_no_scenario};
 pub(crate) use problem::{Problems, suggestion};
 pub use repro::{PANIC, Repro};
 pub(crate) use required::skews_clocks;
+pub(crate) use routes::binding_matches;
 pub use routes::{Binding, Exchange, ExchangeKind, Routing, Way};
 pub use subscribers::Subscribers;
 pub use swarm::{Kind as SwarmKind, Swarm};

@@ -89,15 +89,26 @@ impl Binding {
     }
 
     fn takes(&self, kind: ExchangeKind, queues: &[Queue], key: &str, headers: &BTreeMap<String, String>) -> bool {
-        match kind {
-            ExchangeKind::Fanout => true,
-            ExchangeKind::Direct => self.key(kind, queues) == key,
-            ExchangeKind::Topic => matches(&self.key(kind, queues), key),
-            ExchangeKind::Headers => {
-                let mut wanted = self.wanted.headers.iter().map(|(name, value)| headers.get(name) == Some(value));
-                if self.any { wanted.any(|has| has) } else { wanted.all(|has| has) }
-            }
-        }
+        let hits = self.wanted.headers.iter().map(|(name, value)| headers.get(name) == Some(value));
+        binding_matches(kind, &self.key(kind, queues), key, self.any, hits)
+    }
+}
+
+/// Whether a binding with the key `pattern` takes a message. `hits` says for each header of the binding whether the
+/// message has it. With `any`, one hit is enough.
+pub(crate) fn binding_matches(
+    kind: ExchangeKind,
+    pattern: &str,
+    key: &str,
+    any: bool,
+    mut hits: impl Iterator<Item = bool>,
+) -> bool {
+    match kind {
+        ExchangeKind::Fanout => true,
+        ExchangeKind::Direct => pattern == key,
+        ExchangeKind::Topic => matches(pattern, key),
+        ExchangeKind::Headers if any => hits.any(|hit| hit),
+        ExchangeKind::Headers => hits.all(|hit| hit),
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod frame;
 mod history;
+mod ledger;
 mod load;
 mod losses;
 mod names;
@@ -25,7 +26,9 @@ pub use history::{is_history_html, render_history_html};
 pub use load::render_load_html;
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
-use crate::{EventLog, InvariantVerdict, RunRecord, Unmade, Verdict, escape::html, finding, quantity::count};
+use crate::{
+    EventLog, InvariantVerdict, MessageLedger, RunRecord, Unmade, Verdict, escape::html, finding, quantity::count,
+};
 
 /// A run of an overview, and where its own page is, relative to the overview's.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +40,13 @@ pub struct LinkedRun<'a> {
 /// The page of one run, with all its events.
 pub fn render_run_html(run: &RunRecord, events: &EventLog) -> String {
     run_page(run, &run::Events::of(run, events))
+}
+
+/// The page of an application's run. The ledger replaces the loss map, which knows no TTLs or limits.
+pub fn render_application_html(run: &RunRecord, events: &EventLog, ledger: &MessageLedger) -> String {
+    let mut events = run::Events::of(run, events);
+    events.losses = ledger::table(ledger);
+    run_page(run, &events)
 }
 
 /// `page`, which [`render_run_html`] made for the same run, with a record that was judged anew. `None` if it is no such

@@ -22,7 +22,7 @@ const NUMBER: usize = 1;
 /// What of the page comes from the events.
 #[derive(Default)]
 pub(super) struct Events {
-    losses: String,
+    pub(super) losses: String,
     outcomes: String,
     recovery: String,
     data: String,

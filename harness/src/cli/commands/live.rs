@@ -11,7 +11,7 @@ mod told;
 
 use std::{collections::BTreeSet, fs, io, path::Path, thread};
 
-use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, UnmadeRun, Verdict};
+use ferret_reports::{MessageLedger, PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, UnmadeRun, Verdict};
 
 pub(crate) use self::{
     arguments::LiveArgs,
@@ -27,7 +27,7 @@ use crate::{
     cli::{
         exit,
         files::{
-            artifacts::{self, Artifacts, Keep, Summary},
+            artifacts::{self, Artifacts, Summary},
             build_id,
             layout::folder_names,
             paths::Selection,
@@ -109,7 +109,7 @@ pub(crate) fn live(
         }
         let Trial { scenario, broker, simulated, again, .. } = &trials[run.scenario as usize];
         let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
-        let Live { mut record, history } = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
+        let (Live { mut record, history }, ledger) = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
             Ok(live) => live,
             // A command that is not there, a folder that takes nothing: for the user to change.
             Err(error @ LiveError::Io { .. }) => return refuse(&error.to_string(), exit::USAGE, format, streams),
@@ -121,7 +121,7 @@ pub(crate) fn live(
             writeln!(streams.out, "on {broker}")?;
         }
         record.replay.clone_from(again);
-        artifacts.note(artifacts::write_run(&folder, &record, (&history, None), Keep::All));
+        artifacts.note(artifacts::write_live_run(&folder, &record, &history, ledger.as_ref()));
         let style = streams.out_style;
         writeln!(streams.out, "{}", outcome::run_line(&record, width, style))?;
         for fault in record.faults.iter().filter(|fault| fault.bit) {
@@ -138,8 +138,8 @@ pub(crate) fn live(
                 "  the simulation shows it too, and can be replayed: ferret run {path} --seed {seed}"
             )?;
         }
-        if app.is_some() {
-            write!(streams.out, "{}", about_application(&record, style))?;
+        if let Some(ledger) = &ledger {
+            write!(streams.out, "{}", about_application(&record, ledger, style))?;
         }
         write!(streams.out, "{}", figures(&[&record], style))?;
         write!(streams.out, "{}", outcome::invariants(&[&record], args.verbose, style))?;
@@ -198,7 +198,7 @@ fn one(
     (broker, folder): (&Broker, &Path),
     app: Option<&App<'_>>,
     interrupt: &Interrupt,
-) -> Result<Live, LiveError> {
+) -> Result<(Live, Option<MessageLedger>), LiveError> {
     let nodes = folder.join("nodes");
     let prepared = fs::remove_dir_all(&nodes).or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(()),
@@ -208,7 +208,7 @@ fn one(
         .and_then(|()| fs::create_dir_all(&nodes))
         .map_err(|source| LiveError::Io { what: format!("write to {}", nodes.display()), source })?;
     let played = thread::scope(|scope| {
-        let play = || live::play(scenario, seed, (broker, &nodes), app, interrupt.flag());
+        let play = || live::play_with_ledger(scenario, seed, (broker, &nodes), app, interrupt.flag());
         let thread = thread::Builder::new().name("live".to_owned()).stack_size(STACK_BYTES).spawn_scoped(scope, play);
         thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });

@@ -42,7 +42,7 @@ pub(crate) fn schema(args: &SchemaArgs, streams: &mut Streams<'_>) -> io::Result
     let text = match args.what {
         What::Scenario => serde_json::to_string_pretty(&crate::scenario::schema()),
         What::Gate => serde_json::to_string_pretty(&crate::gate::schema()),
-        What::Run => serde_json::to_string_pretty(&ferret_reports::record_schema()),
+        What::Run => serde_json::to_string_pretty(&ferret_reports::run_file_schema()),
         What::Sweep => serde_json::to_string_pretty(&ferret_reports::sweep_schema()),
         What::Verdict => serde_json::to_string_pretty(&ferret_reports::gate_schema()),
     };

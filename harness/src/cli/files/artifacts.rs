@@ -20,8 +20,9 @@ use std::{
 
 use clap::ValueEnum;
 use ferret_reports::{
-    GateRecord, LinkedRun, RunRecord, SweepRecord, SweptRun, Unmade, Verdict, rejudge_run_html, render_gate_junit,
-    render_gate_markdown, render_junit, render_markdown, render_overview_html, render_run_html,
+    GateRecord, LinkedRun, MessageLedger, RunFile, RunRecord, SweepRecord, SweptRun, Unmade, Verdict, rejudge_run_html,
+    render_application_html, render_gate_junit, render_gate_markdown, render_junit, render_markdown,
+    render_overview_html, render_run_html,
 };
 
 use crate::{
@@ -228,18 +229,48 @@ pub(crate) enum Keep {
 
 /// Writes the files of one run: all of them, or none.
 pub(crate) fn write_run(folder: &Path, record: &RunRecord, events: Events<'_>, keep: Keep) -> io::Result<()> {
-    try_write_run(folder, record, events, keep).inspect_err(|_| {
-        for file in OF_RUN {
-            // Most were not written; those that stay are a later call's to remove.
-            let _ = fs::remove_file(folder.join(file));
-        }
-        let _ = fs::remove_dir(folder);
-    })
+    try_write_run(folder, record, None, events, keep).inspect_err(|_| remove_run(folder))
 }
 
-fn try_write_run(folder: &Path, record: &RunRecord, events: Events<'_>, keep: Keep) -> io::Result<()> {
-    write_json(folder, record)?;
-    write_file(&page_in(folder), render_run_html(record, &event_log(events.0)))?;
+/// Like [`write_run`], with the ledger of an application's messages.
+pub(crate) fn write_live_run(
+    folder: &Path,
+    record: &RunRecord,
+    history: &History,
+    ledger: Option<&MessageLedger>,
+) -> io::Result<()> {
+    try_write_run(folder, record, ledger, (history, None), Keep::All).inspect_err(|_| remove_run(folder))
+}
+
+/// The ledger in a run's `run.json`, if it has one.
+pub(crate) fn read_ledger(folder: &Path) -> Option<MessageLedger> {
+    #[derive(serde::Deserialize)]
+    struct WithLedger {
+        ledger: MessageLedger,
+    }
+    serde_json::from_str(&read_own(&folder.join(RUN_FILE)).ok()?).ok().map(|file: WithLedger| file.ledger)
+}
+
+fn remove_run(folder: &Path) {
+    for file in OF_RUN {
+        // Most were not written. A later call removes those that stay.
+        let _ = fs::remove_file(folder.join(file));
+    }
+    let _ = fs::remove_dir(folder);
+}
+
+fn try_write_run(
+    folder: &Path,
+    record: &RunRecord,
+    ledger: Option<&MessageLedger>,
+    events: Events<'_>,
+    keep: Keep,
+) -> io::Result<()> {
+    write_json(folder, record, ledger)?;
+    let log = event_log(events.0);
+    let page =
+        ledger.map_or_else(|| render_run_html(record, &log), |ledger| render_application_html(record, &log, ledger));
+    write_file(&page_in(folder), page)?;
     if keep == Keep::Failed && record.verdict == Verdict::Pass {
         return Ok(());
     }
@@ -248,7 +279,7 @@ fn try_write_run(folder: &Path, record: &RunRecord, events: Events<'_>, keep: Ke
 
 /// Writes a record that was judged anew into the files of its run.
 pub(crate) fn write_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
-    write_json(folder, record)?;
+    write_json(folder, record, read_ledger(folder).as_ref())?;
     let page = read_own(&page_in(folder)).map_err(at("read", &page_in(folder)))?;
     let page = rejudge_run_html(&page, record).ok_or_else(|| io::Error::other("the run's page is not ours"))?;
     write_file(&page_in(folder), page)
@@ -263,9 +294,12 @@ pub(crate) fn write_drawn(path: &Path, record: &RunRecord) -> io::Result<()> {
     write_file(path, &record.scenario.text)
 }
 
-fn write_json(folder: &Path, record: &RunRecord) -> io::Result<()> {
+fn write_json(folder: &Path, record: &RunRecord, ledger: Option<&MessageLedger>) -> io::Result<()> {
     make_folder(folder)?;
-    write_file(&folder.join(RUN_FILE), serde_json::to_vec_pretty(record).map_err(io::Error::other)?)
+    write_file(
+        &folder.join(RUN_FILE),
+        serde_json::to_vec_pretty(&RunFile::new(record, ledger)).map_err(io::Error::other)?,
+    )
 }
 
 /// Writes a run's events. The header says of which run they are, and how many, so that no others pass for them.

@@ -1,31 +1,37 @@
-//! Somebody's own application, in any language, against a real cluster under a scenario.
+//! Runs the user's application, in any language, against a real cluster under a scenario.
 //!
-//! Its clients connect to a `tap` before each node, which reads what they say and hear, and gives every message an
-//! identity (`mark`) that neither side sees. A `talk` understands one connection, and the `scribe` makes a history of
-//! all. The checkers of simulations judge what the broker owed, and `findings` what the application did with it;
-//! `pauses` says how long its clients stood still. At the end `drain` takes out what is left in the queues, so that
-//! nothing counts as lost that is only late. Meanwhile the application, or a test, may ask (`control`) for faults and
-//! for a verdict.
+//! The application connects to a `proxy` in front of each node. A `tracker` follows each connection, puts a `mark` on
+//! each message, and writes the `recording`. At the end, the `drain` empties the queues. The `ledger` routes every
+//! publish through the `topology` and gives it a fate, and the `findings` judge the broker and the application by it.
+//! During the run, the application can ask for faults and for a verdict (`control`).
 
+mod client;
 mod control;
 mod drain;
 mod findings;
+mod history;
 mod hot;
+mod intervals;
+mod ledger;
 mod mark;
+mod message;
 mod pauses;
-mod resumed;
-mod routes;
+mod process;
+mod proxy;
+mod recording;
 mod running;
-mod scribe;
 mod session;
 mod step;
-mod talk;
-mod tap;
+#[cfg(test)]
+mod tests;
 mod tls;
+mod topology;
+mod tracker;
 
 use std::{
     env,
     ffi::{OsStr, OsString},
+    hash::{BuildHasher, RandomState},
     io,
     path::Path,
     process::ExitStatus,
@@ -34,22 +40,23 @@ use std::{
     time::Duration,
 };
 
-use ferret_reports::{InvariantResult, InvariantVerdict};
+use ferret_reports::{InvariantResult, InvariantVerdict, MessageLedger};
 
 pub use self::findings::{REPEATS, UNCONFIRMED, were};
 use self::{
     control::{Control, Wish},
+    recording::{Recorder, Recording},
     running::Running,
-    scribe::Scribe,
     session::Session,
     tls::Tls,
+    topology::{Definitions, Exports},
 };
 use super::{
     Broker, Live, LiveError,
     ground::{Ground, STEP},
     real,
 };
-use crate::{check::Invariant, history::History, scenario::Scenario};
+use crate::{history::History, scenario::Scenario};
 
 /// What a command may be asked to do, and what it is told.
 pub struct App<'a> {
@@ -66,9 +73,6 @@ pub struct App<'a> {
 pub const VARIABLES: [&str; 8] =
     ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT", "AMQPS_URL", "AMQPS_URLS", "AMQPS_CA", "FERRET_URL"];
 
-/// What the broker owes every application, whatever it does.
-const OWED: &[Invariant] = &[Invariant::NoConfirmedLoss, Invariant::NoPhantom, Invariant::NoFreshDuplicate];
-
 /// An application that does nothing with a broker within this time is played the timeline all the same.
 const START_LIMIT: Duration = Duration::from_secs(30);
 /// A command that was asked to end has so long to do it.
@@ -81,7 +85,7 @@ pub async fn play(
     (broker, folder): (&Broker, &Path),
     app: &App<'_>,
     stop: &AtomicBool,
-) -> Result<Live, LiveError> {
+) -> Result<(Live, MessageLedger), LiveError> {
     if let [program, ..] = app.command
         && !is_installed(program)
     {
@@ -92,26 +96,30 @@ pub async fn play(
         });
     }
     let ground = Ground::prepare(scenario, (broker, folder), History::default()).await?;
-    let scribe = Scribe::new(ground.began);
+    let run = RandomState::new().hash_one(std::process::id()) as u32;
+    let recorder = Recorder::new(ground.began, run, !matches!(broker, Broker::Existing(..)));
+    let export = ground.definitions().await.or_else(|| ground.declared_definitions());
+    let exports =
+        Exports { before: export.map(|export| Definitions::read(export, &mut recorder.write())), after: None };
     let control = Control::open().await.map_err(LiveError::io("open a port"))?;
     let (mut urls, mut addresses) = (Vec::new(), Vec::new());
     let (doors, tls) = (ground.doors(), Tls::new(folder)?);
     for (&node, entrance) in &ground.cluster.entrances {
-        let address = tap::open(&scribe, node, entrance.clone(), &tls).await.map_err(LiveError::io("open a port"))?;
+        let address =
+            proxy::open(&recorder, node, entrance.clone(), &tls).await.map_err(LiveError::io("open a port"))?;
         urls.push(doors[&node].url(&address));
         addresses.push(address);
     }
     let mut running = Running::start(app.command, &variables(app, &urls, &addresses[0], &control.url, &tls.authority))?;
     let end = app.lasts.map(|lasts| real::now() + lasts);
     let rest = || end.map_or(Duration::MAX, |end| end.saturating_duration_since(real::now()));
-    let url = urls.swap_remove(0);
-    let mut session = Session { ground, scribe, scenario, seed, broker, url, folder };
-    let scribe = Rc::clone(&session.scribe);
-    let begun = || scribe.is_active() || running.is_over() || control.is_asked();
+    let mut session = Session { ground, recorder: Rc::clone(&recorder), exports, scenario, seed, broker };
+    let needs_attention = || control.is_asked() || recorder.read().amqp_1_client.is_some();
+    let begun = || recorder.read().is_active() || running.is_over() || needs_attention();
     let mut complete = session.ground.wait(stop, START_LIMIT.min(rest()), false, begun).await?;
     session.ground.begin_faults(seed, None);
     while complete {
-        complete = session.ground.wait(stop, rest(), true, || running.is_over() || control.is_asked()).await?;
+        complete = session.ground.wait(stop, rest(), true, || running.is_over() || needs_attention()).await?;
         let Some((wish, asker)) = control.next() else { break };
         let is_last = wish == Wish::End;
         let answer = session.answer(wish).await;
@@ -130,19 +138,17 @@ pub async fn play(
     // To stop somebody who serves is the way to end it.
     complete |= serves;
     let over = serves || running.is_over();
-    let ended = scribe.now();
+    let ending = session.ending(serves || !over);
     if !over {
         running.ask_to_end();
         session.ground.wait(&AtomicBool::new(false), END_LIMIT, true, || running.is_over()).await?;
     }
     let status = running.end();
-    // Ferret's own client comes after this.
-    let dialled = scribe.has_clients() || !complete;
     session.heal().await?;
-    session.empty().await;
-    let command = (!serves).then(|| command_result(status.filter(|_| over), dialled));
-    let (record, history) = session.judged(ended, command.into_iter().collect(), !complete);
-    Ok(Live { record, history })
+    session.drain().await;
+    let is_judged = !serves || recorder.read().amqp_1_client.is_some();
+    let command = is_judged.then(|| command_result(status.filter(|_| over), &recorder.read(), complete));
+    Ok(session.judged(ending, command, !complete))
 }
 
 /// Whether there is such a program, at that path or where programs are looked for.
@@ -176,22 +182,22 @@ fn variables(app: &App<'_>, urls: &[String], address: &str, control: &str, autho
     known.iter().cloned().chain(renamed).collect()
 }
 
-/// `None`: it did not end by itself, which is no failure of its own. `dialled`: it has used the cluster.
-fn command_result(status: Option<ExitStatus>, dialled: bool) -> InvariantResult {
-    let failed = match status.filter(|status| !status.success()) {
-        Some(status) => Some(format!("the command failed ({status})")),
-        None if !dialled => Some("the command never connected to the cluster: does it read AMQP_URL?".to_owned()),
-        None => None,
+/// `status` is `None` if Ferret ended the command. `complete` is false if the run was interrupted.
+fn command_result(status: Option<ExitStatus>, recording: &Recording, complete: bool) -> InvariantResult {
+    let result = findings::holds("app-command", "the command ends well", 1, "commands");
+    let (verdict, why) = match (&recording.amqp_1_client, status.filter(|status| !status.success())) {
+        (Some(client), _) => (
+            InvariantVerdict::Undecided,
+            format!(
+                "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
+            ),
+        ),
+        (None, Some(status)) => (InvariantVerdict::Violated, format!("the command failed ({status})")),
+        (None, None) if recording.dials == 0 && complete => (
+            InvariantVerdict::Violated,
+            "the command never connected to the cluster: does it read AMQP_URL?".to_owned(),
+        ),
+        (None, None) => return result,
     };
-    InvariantResult {
-        name: "app-command".to_owned(),
-        promise: "the command ends well".to_owned(),
-        verdict: if failed.is_some() { InvariantVerdict::Violated } else { InvariantVerdict::Holds },
-        required: false,
-        checked: 1,
-        unit: "commands".to_owned(),
-        lost: None,
-        explanation: failed,
-        witness: Vec::new(),
-    }
+    InvariantResult { verdict, explanation: Some(why), ..result }
 }

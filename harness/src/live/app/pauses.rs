@@ -10,7 +10,7 @@ use std::{
 
 use ferret_reports::Standstill;
 
-use super::scribe::{Delivered, LOST, Published, Seen, State};
+use super::recording::{LOST, Recording, Seen};
 use crate::history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
 
 /// More than these nobody reads.
@@ -57,7 +57,7 @@ impl Course {
 }
 
 /// Of each client the longest one, and of all the longest first. `ended`: when the load was over.
-pub fn standstills(state: &State, ended: Nanos) -> Vec<Standstill> {
+pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
     let seen = || state.seen.iter().take_while(|(at, _)| *at < ended);
     let mut of_channel: BTreeMap<ChannelId, usize> = BTreeMap::new();
     for (_, seen) in seen() {
@@ -68,29 +68,29 @@ pub fn standstills(state: &State, ended: Nanos) -> Vec<Standstill> {
     let lives = lives(state, seen(), &of_channel);
     let first = first_connections(&lives);
     let mut courses: BTreeMap<usize, Course> = BTreeMap::new();
-    let mut waiting: BTreeMap<u64, usize> = BTreeMap::new();
+    let mut waiting: BTreeMap<usize, usize> = BTreeMap::new();
     for (at, seen) in seen() {
         match seen {
-            Seen::Published(Published { id, client: ClientId(client), confirms, .. }) => {
+            Seen::Published { index, client: ClientId(client), confirms } => {
                 let client = *client as usize;
                 let course = courses.entry(first[client]).or_default();
                 if *confirms {
                     course.open += 1;
                     course.since.get_or_insert(*at);
-                    waiting.insert(*id, client);
+                    waiting.insert(*index, client);
                 } else {
                     course.goes_on(*at, client);
                 }
             }
-            Seen::Outcome { id, outcome } => {
-                let Some(client) = waiting.remove(id) else { continue };
+            Seen::Outcome { index, outcome } => {
+                let Some(client) = waiting.remove(index) else { continue };
                 let course = courses.entry(first[client]).or_default();
                 course.open -= 1;
                 if *outcome != PublishOutcome::Unknown {
                     course.goes_on(*at, client);
                 }
             }
-            Seen::Delivered(Delivered { channel, .. })
+            Seen::Delivered { channel, .. }
             | Seen::Event(EventKind::Subscribed { channel, .. } | EventKind::GetReply { channel, .. }) => {
                 if let Some(client) = of_channel.get(channel) {
                     courses.entry(first[*client]).or_default().goes_on(*at, *client);
@@ -125,7 +125,7 @@ pub fn standstills(state: &State, ended: Nanos) -> Vec<Standstill> {
 }
 
 fn lives<'a>(
-    state: &'a State,
+    state: &'a Recording,
     seen: impl Iterator<Item = &'a (Nanos, Seen)>,
     of_channel: &BTreeMap<ChannelId, usize>,
 ) -> Vec<Life<'a>> {
@@ -137,12 +137,12 @@ fn lives<'a>(
     };
     let mut lives: Vec<Life<'_>> = state.clients.iter().map(life).collect();
     let queue = |queue: &QueueId| {
-        let name = state.queues.get(queue.0 as usize).map_or("", String::as_str);
+        let name = &*state.queue(*queue).name;
         if name.starts_with(NAMED_BY_BROKER) { NAMED_BY_BROKER } else { name }
     };
     for (at, seen) in seen {
         match seen {
-            Seen::Published(publish) => drop(lives[publish.client.0 as usize].work.insert(None)),
+            Seen::Published { client, .. } => drop(lives[client.0 as usize].work.insert(None)),
             Seen::Event(EventKind::ChannelOpened { client, .. }) => {
                 let opened = &mut lives[client.0 as usize].opened;
                 *opened = if *opened == Nanos::default() { *at } else { *opened };
@@ -218,7 +218,7 @@ fn follow<'a, K: Ord>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::Connection;
+    use crate::{history::Connection, live::app::recording::Name};
 
     const MILLISECOND: u64 = 1_000_000;
     const ORDERS: QueueId = QueueId(0);
@@ -226,7 +226,9 @@ mod tests {
     fn told(clients: &[&str], seen: Vec<(u64, Seen)>) -> Vec<(String, u64, u64, Option<String>)> {
         let seen = seen.into_iter().map(|(at, seen)| (Nanos(at * MILLISECOND), seen)).collect();
         let clients = clients.iter().map(|name| (*name).to_owned()).collect();
-        let state = State { seen, clients, queues: vec!["orders".to_owned()], ..State::default() };
+        let mut state = Recording::default();
+        (state.seen, state.clients) = (seen, clients);
+        state.add_queue(Name::new("/", "orders"));
         let told = standstills(&state, Nanos(9000 * MILLISECOND));
         told.into_iter()
             .map(|one| (one.client, one.from_ns / MILLISECOND, one.to_ns / MILLISECOND, one.went_on_as))
@@ -242,12 +244,12 @@ mod tests {
         Seen::Event(EventKind::ChannelLost { channel: ChannelId(client), reason: LOST.to_owned() })
     }
 
-    fn publishes(client: u32, id: u64) -> Seen {
-        Seen::Published(Published::of(id, ChannelId(client), ORDERS))
+    fn publishes(client: u32, index: usize) -> Seen {
+        Seen::Published { index, client: ClientId(client), confirms: true }
     }
 
-    fn confirmed(id: u64) -> Seen {
-        Seen::Outcome { id, outcome: PublishOutcome::Confirmed }
+    fn confirmed(index: usize) -> Seen {
+        Seen::Outcome { index, outcome: PublishOutcome::Confirmed }
     }
 
     fn subscribes(client: u32) -> [Seen; 2] {
@@ -267,7 +269,7 @@ mod tests {
             told(&["a"], vec![(1, opened(0)), (10, publishes(0, 1)), (15, confirmed(1))]),
             [standstill("a", 10, 15, None)]
         );
-        seen.extend([(25, Seen::Outcome { id: 2, outcome: PublishOutcome::Unknown }), (25, lost(0))]);
+        seen.extend([(25, Seen::Outcome { index: 2, outcome: PublishOutcome::Unknown }), (25, lost(0))]);
         seen.extend([(90, opened(1)), (95, publishes(1, 3)), (120, confirmed(3))]);
         assert_eq!(told(&["a", "b"], seen), [standstill("a", 20, 120, Some("b"))]);
     }

@@ -1,23 +1,27 @@
 //! A run of somebody's application, from its first connection to the verdict on it, which it may ask for meanwhile.
 
-use std::{path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+use std::{rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord};
+use ferret_reports::{InvariantResult, InvariantVerdict, MessageLedger, RunRecord};
 use serde_json::{Value, json};
 
 use super::{
-    OWED,
+    client::Login,
     control::{Answer, Wish},
-    drain, findings,
+    drain::Drain,
+    findings::{Ending, findings},
+    history::history,
+    intervals::Disturbances,
+    ledger::{Evidence, Ledger},
     pauses::standstills,
-    scribe::Scribe,
+    recording::Recorder,
     step,
+    topology::{Definitions, Exports, Topology},
 };
 use crate::{
-    check::Invariant,
-    history::{EventKind, History, Nanos, nanos},
+    history::{Nanos, nanos},
     live::{
-        Broker, LiveError,
+        Broker, Live, LiveError,
         ground::{Ground, STEP},
     },
     run,
@@ -29,15 +33,16 @@ const RETURN_LIMIT: Duration = Duration::from_secs(120);
 /// A step whose target is not known yet may take so long to begin.
 const BEGIN_LIMIT: Duration = Duration::from_secs(11);
 
+/// The drain waits at least this long for a missing message, even with a shorter `liveness`.
+const GRACE_MIN: Duration = Duration::from_secs(2);
+
 pub struct Session<'a> {
     pub ground: Ground,
-    pub scribe: Rc<Scribe>,
+    pub recorder: Rc<Recorder>,
+    pub exports: Exports,
     pub scenario: &'a Scenario,
     pub seed: u64,
     pub broker: &'a Broker,
-    /// Where clients reach the first node, recorded.
-    pub url: String,
-    pub folder: &'a Path,
 }
 
 impl Session<'_> {
@@ -50,10 +55,11 @@ impl Session<'_> {
                 Ok(Ok(json!({ "healed": true })))
             }
             Wish::Verdict => {
-                let ended = self.scribe.now();
+                let ending = self.ending(true);
                 self.heal().await?;
-                self.empty().await;
-                Ok(Ok(summary(&self.judged(ended, Vec::new(), false).0)))
+                self.drain().await;
+                let (live, ledger) = self.judged(ending, None, false);
+                Ok(Ok(summary(&live.record, &ledger)))
             }
             Wish::End => Ok(Ok(json!({ "ended": true }))),
         }
@@ -104,48 +110,47 @@ impl Session<'_> {
         self.ground.cluster.ready(&nodes, limit).await
     }
 
-    /// Takes out what is left in the queues, so that nothing counts as lost that is only late.
-    pub async fn empty(&mut self) {
-        self.scribe.forget_drains();
-        let dials = self.scribe.dials();
-        self.scribe.record(EventKind::DrainBegan);
-        let drained = drain::drain(&self.url, &self.scribe.queues(), &self.folder.join("clients")).await;
-        self.scribe.forget_dials(dials);
-        let (complete, reason) = drained.map_or_else(|reason| (false, reason), |()| (true, String::new()));
-        self.scribe.record(EventKind::DrainEnded { complete, reason });
+    /// The application's work ends now.
+    pub fn ending(&self, is_cut_short: bool) -> Ending {
+        Ending { at: self.recorder.now(), is_cut_short, liveness: nanos(self.scenario.run.liveness) }
     }
 
-    /// Judges what has happened so far. `ended`: when the load was over. `more` was found elsewhere.
-    pub fn judged(&self, ended: Nanos, more: Vec<InvariantResult>, stopped: bool) -> (RunRecord, History) {
-        let (of_the_run, faults) = self.ground.so_far();
-        let state = self.scribe.state();
-        let mut history = state.history(self.ground.cluster.nodes());
-        history.events.extend(of_the_run.events);
+    /// Reads the broker's definitions again, and empties the queues through the first node.
+    pub async fn drain(&mut self) {
+        let export = self.ground.definitions().await;
+        self.exports.after = export.map(|export| Definitions::read(export, &mut self.recorder.write()));
+        let (of_cluster, faults) = self.ground.so_far();
+        let (node, door) = self.ground.doors().pop_first().expect("a cluster has a node");
+        let entrance = &self.ground.cluster.entrances[&node];
+        let drain = Drain { recorder: &self.recorder, node, entrance, login: Login::of_url(&door.url(entrance)) };
+        let grace = nanos(self.scenario.run.liveness.max(GRACE_MIN));
+        drain.run(&self.exports, &Disturbances::of(&faults, &of_cluster), grace).await;
+    }
+
+    /// Judges the run so far. `command` is the result of the application's command.
+    pub fn judged(&self, ending: Ending, command: Option<InvariantResult>, stopped: bool) -> (Live, MessageLedger) {
+        let (of_cluster, faults) = self.ground.so_far();
+        let (recording, disturbances) = (&*self.recorder.read(), &Disturbances::of(&faults, &of_cluster));
+        let evidence =
+            Evidence { recording, topology: Topology::of(recording, &self.exports, disturbances), disturbances };
+        let ledger = Ledger::of(&evidence);
+        let mut history = history(&ledger, self.ground.cluster.nodes());
+        history.events.extend(of_cluster.events);
         history.events.sort_by_key(|event| event.at);
-        history.faults = of_the_run.faults;
-        let mut found = findings::findings(&state, ended);
-        found.extend(more);
+        history.faults = of_cluster.faults;
+        let mut found = findings(&ledger, ending);
+        found.extend(command);
+        let standstills = standstills(recording, Nanos(ending.at));
         let (mut record, history) =
-            run::judged_application(self.scenario, self.seed, history, faults, (OWED, found), stopped);
-        let has_lost = |result: &InvariantResult| {
-            result.name == Invariant::NoConfirmedLoss.name() && result.verdict == InvariantVerdict::Violated
-        };
-        if let Some(queue) = state.transient.first().filter(|_| record.invariants.iter().any(has_lost)) {
-            record.reasons.push(format!(
-                "the application declares {} as not durable: such a queue goes with its node, whatever was confirmed; \
-                 declare it as durable",
-                state.queues[queue.0 as usize]
-            ));
-        }
+            run::judged_application(self.scenario, self.seed, history, faults, (&[], found), stopped, standstills);
         record.broker = Some(self.ground.broker.clone());
-        record.timeline.standstills = standstills(&state, ended);
         self.ground.standstills.explain(&mut record, self.ground.zero);
-        (record, history)
+        (Live { record, history }, ledger.table())
     }
 }
 
 /// What a test needs of a verdict.
-fn summary(record: &RunRecord) -> Value {
+fn summary(record: &RunRecord, ledger: &MessageLedger) -> Value {
     let violated = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
     let violated: Vec<Value> = violated
         .map(|result| json!({ "name": result.name, "lost": result.lost, "explanation": result.explanation }))
@@ -154,6 +159,7 @@ fn summary(record: &RunRecord) -> Value {
         "verdict": record.verdict,
         "reasons": record.reasons,
         "violated": violated,
+        "fates": ledger.fates,
         "published": record.messages.published,
         "confirmed": record.messages.confirmed,
         "delivered": record.messages.delivered,

@@ -1,18 +1,17 @@
-//! What is told about an application, whatever the verdict on it.
+//! The terminal's summary of an application's run.
 
 use std::fmt::Write;
 
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, grouped, took};
+use ferret_reports::{Fate, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, grouped, took};
 
 use crate::{
     cli::terminal::style::{Style, wrapped},
-    live::{REPEATS, UNCONFIRMED, were},
+    live::{UNCONFIRMED, were},
 };
 
-/// How long its clients stood still, and what a pass does not say: what came twice, what was left, and what arrived
-/// although nobody would have known otherwise.
-pub(super) fn about_application(record: &RunRecord, style: Style) -> String {
-    let mut text = String::new();
+/// The fates of its messages, its longest standstill, and the limits of a pass.
+pub(super) fn about_application(record: &RunRecord, ledger: &MessageLedger, style: Style) -> String {
+    let mut text = fates(ledger);
     let mut tell = |line: &str| {
         let _ = writeln!(text, "{}", wrapped("  ", line, style.width));
     };
@@ -21,22 +20,29 @@ pub(super) fn about_application(record: &RunRecord, style: Style) -> String {
         let rest = if longest.went_on { "" } else { " until the end" };
         tell(&format!("longest standstill of a client: {lasted} ({}, from {from:.1} s{rest})", longest.client));
     }
-    let found = |name: &str| {
-        let held = |result: &&InvariantResult| result.name == name && result.verdict == InvariantVerdict::Holds;
-        record.invariants.iter().find(held)
-    };
-    if let Some(repeats) = found(REPEATS) {
-        let unit = if repeats.checked == 1 { "message that came twice" } else { &repeats.unit };
-        tell(&format!("{} {unit}: be ready to do work twice", grouped(repeats.checked)));
-        repeats.witness.iter().for_each(|event| tell(&format!("  {}", event.what)));
+    let held = |result: &&InvariantResult| result.name == UNCONFIRMED && result.verdict == InvariantVerdict::Holds;
+    if let Some(unconfirmed) = record.invariants.iter().find(held) {
+        let published = were(unconfirmed.checked as usize);
+        tell(&format!("{published} published without confirms: the publisher would not learn of a loss"));
     }
-    if let Some(lucky) = found(UNCONFIRMED) {
-        let published = were(lucky.checked as usize);
-        tell(&format!("{published} published without confirms: if one had been lost, nobody would know"));
+    if ledger.other_deliveries > 0 {
+        tell(&format!("deliveries from other producers, which are not followed: {}", grouped(ledger.other_deliveries)));
     }
-    let left = record.messages.drained;
-    if left > 0 {
-        tell(&format!("{} still in the queues at the end: no worker had finished them", were(left as usize)));
+    text
+}
+
+fn fates(ledger: &MessageLedger) -> String {
+    let total = grouped(ledger.publishes);
+    let mut text = format!("  {total} {}\n", if ledger.publishes == 1 { "publish" } else { "publishes" });
+    let mut fates = ledger.fates.clone();
+    fates.entry(Fate::Lost).or_default();
+    for (fate, count) in fates {
+        let _ = write!(text, "    {:>width$}  {}", grouped(count), fate.label(), width = total.len());
+        if fate == Fate::DeadLettered && !ledger.dead_letters.is_empty() {
+            let next = ledger.dead_letters.iter().map(|(fate, count)| format!("{} {}", grouped(*count), fate.label()));
+            let _ = write!(text, " (then {})", next.collect::<Vec<_>>().join(", "));
+        }
+        text.push('\n');
     }
     text
 }

@@ -1,0 +1,95 @@
+//! The fate of every message that an application published.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::RunRecord;
+
+/// How a message ended in a queue, or why it reached none. The most serious fate is last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Fate {
+    Acked,
+    Queued,
+    DeadLettered,
+    Purged,
+    Rejected,
+    Expired,
+    Dropped,
+    RolledBack,
+    Unroutable,
+    Returned,
+    Nacked,
+    Unknown,
+    Unchecked,
+    Lost,
+}
+
+impl Fate {
+    /// The label in tables.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Acked => "acked by a consumer",
+            Self::Queued => "still in the queue",
+            Self::DeadLettered => "dead-lettered",
+            Self::Purged => "purged or deleted",
+            Self::Rejected => "rejected and discarded",
+            Self::Expired => "expired",
+            Self::Dropped => "dropped by a limit",
+            Self::RolledBack => "rolled back",
+            Self::Unroutable => "unroutable",
+            Self::Returned => "returned",
+            Self::Nacked => "nacked",
+            Self::Unknown => "outcome unknown",
+            Self::Unchecked => "could not be checked",
+            Self::Lost => "lost",
+        }
+    }
+}
+
+/// Accounts for every publish of an application. Fates that no message has are left out.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct MessageLedger {
+    pub publishes: u64,
+    /// Counts each publish once, under the most serious fate in its queues. The sum is `publishes`.
+    pub fates: BTreeMap<Fate, u64>,
+    /// The final fates of the dead letters.
+    pub dead_letters: BTreeMap<Fate, u64>,
+    /// By queue. Counts a message each time that it entered the queue.
+    pub queues: BTreeMap<String, BTreeMap<Fate, u64>>,
+    /// Deliveries of messages that were not published through Ferret. They have no fate.
+    pub other_deliveries: u64,
+    /// The first 1,000 publishes of each fate other than `acked`.
+    pub messages: Vec<MessageFate>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MessageFate {
+    /// The connection and the number of the publish, such as `orders/17`.
+    pub message: String,
+    pub fate: Fate,
+    /// The rest of a sentence whose subject is the message.
+    pub detail: String,
+}
+
+/// One scenario, one seed.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "RunRecord")]
+pub struct RunFile<'a> {
+    #[serde(flatten)]
+    record: &'a RunRecord,
+    /// Only runs of an application have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ledger: Option<&'a MessageLedger>,
+}
+
+impl<'a> RunFile<'a> {
+    /// The contents of `run.json`.
+    pub fn new(record: &'a RunRecord, ledger: Option<&'a MessageLedger>) -> Self {
+        Self { record, ledger }
+    }
+}
