@@ -3,6 +3,7 @@
 mod arguments;
 pub(super) mod asked;
 pub(super) mod brokers;
+pub(super) mod masked;
 mod node;
 mod repeated;
 mod simulated;
@@ -10,7 +11,7 @@ mod told;
 
 use std::{collections::BTreeSet, fs, io, path::Path, thread};
 
-use ferret_reports::{PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, Verdict};
+use ferret_reports::{MessageLedger, PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, UnmadeRun, Verdict};
 
 pub(crate) use self::{
     arguments::LiveArgs,
@@ -26,7 +27,7 @@ use crate::{
     cli::{
         exit,
         files::{
-            artifacts::{self, Artifacts, Keep, Summary},
+            artifacts::{self, Artifacts, Summary},
             build_id,
             layout::folder_names,
             paths::Selection,
@@ -83,6 +84,11 @@ pub(crate) fn live(
         Ok(trials) => trials,
         Err(why) => return refuse(&why, exit::USAGE, format, streams),
     };
+    let (skipped, trials): (Vec<_>, Vec<_>) = trials.into_iter().partition(|trial| trial.unsupported.is_some());
+    let skipped = report_skipped(skipped, args.seed, streams)?;
+    if trials.is_empty() {
+        return refuse("no scenario can run on this broker", exit::USAGE, format, streams);
+    }
     let inputs: Vec<&Path> = selection.scenarios.iter().map(|scenario| Path::new(scenario.path.as_str())).collect();
     let artifacts = match Artifacts::anew(args.out.as_deref(), &inputs, streams)? {
         Ok(artifacts) => artifacts,
@@ -101,9 +107,9 @@ pub(crate) fn live(
         if interrupt.asked() || artifacts.unwritten().is_some() {
             break;
         }
-        let Trial { scenario, broker, simulated, again } = &trials[run.scenario as usize];
+        let Trial { scenario, broker, simulated, again, .. } = &trials[run.scenario as usize];
         let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
-        let Live { mut record, history } = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
+        let (Live { mut record, history }, ledger) = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
             Ok(live) => live,
             // A command that is not there, a folder that takes nothing: for the user to change.
             Err(error @ LiveError::Io { .. }) => return refuse(&error.to_string(), exit::USAGE, format, streams),
@@ -115,7 +121,7 @@ pub(crate) fn live(
             writeln!(streams.out, "on {broker}")?;
         }
         record.replay.clone_from(again);
-        artifacts.note(artifacts::write_run(&folder, &record, (&history, None), Keep::All));
+        artifacts.note(artifacts::write_live_run(&folder, &record, &history, ledger.as_ref()));
         let style = streams.out_style;
         writeln!(streams.out, "{}", outcome::run_line(&record, width, style))?;
         for fault in record.faults.iter().filter(|fault| fault.bit) {
@@ -132,8 +138,8 @@ pub(crate) fn live(
                 "  the simulation shows it too, and can be replayed: ferret run {path} --seed {seed}"
             )?;
         }
-        if app.is_some() {
-            write!(streams.out, "{}", about_application(&record, style))?;
+        if let Some(ledger) = &ledger {
+            write!(streams.out, "{}", about_application(&record, ledger, style))?;
         }
         write!(streams.out, "{}", figures(&[&record], style))?;
         write!(streams.out, "{}", outcome::invariants(&[&record], args.verbose, style))?;
@@ -155,7 +161,7 @@ pub(crate) fn live(
         verdict,
     };
     artifacts.write_sweep(&sweep);
-    artifacts.write_summary(&records, (&sweep, &Unmade::default()), Summary::Runs);
+    artifacts.write_summary(&records, (&sweep, &skipped), Summary::Runs);
     let cut_short = records.iter().filter(|record| record.verdict == Verdict::Incomplete).count();
     let failed = records.iter().filter(|record| record.verdict != Verdict::Pass).count() - cut_short;
     write!(
@@ -166,9 +172,23 @@ pub(crate) fn live(
             artifacts.run_folder(&folders[scenario], record.seed)
         })
     )?;
-    let rest = if cut_short > 0 { format!(", {cut_short} cut short") } else { String::new() };
+    let mut rest = if cut_short > 0 { format!(", {cut_short} cut short") } else { String::new() };
+    if !skipped.runs.is_empty() {
+        rest += &format!(", {} skipped", skipped.runs.len());
+    }
     writeln!(streams.out, "{failed} of {} runs on real processes failed{rest}", records.len())?;
     artifacts.conclude(verdict.exit_code(), format, streams)
+}
+
+/// Prints the scenarios that the broker cannot run, and returns them for the reports.
+fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> io::Result<Unmade> {
+    let mut skipped = Unmade { why: "this version of the broker lacks a feature".to_owned(), runs: Vec::new() };
+    for Trial { scenario, unsupported, .. } in trials {
+        writeln!(streams.out, "{:<17} {}: {}", "skipped", scenario.name, unsupported.unwrap_or_default())?;
+        skipped.runs.push(UnmadeRun { scenario: scenario.name, path: scenario.path, seed });
+    }
+    streams.out.flush()?;
+    Ok(skipped)
 }
 
 /// One run. The nodes' logs stay, what they stored does not.
@@ -178,7 +198,7 @@ fn one(
     (broker, folder): (&Broker, &Path),
     app: Option<&App<'_>>,
     interrupt: &Interrupt,
-) -> Result<Live, LiveError> {
+) -> Result<(Live, Option<MessageLedger>), LiveError> {
     let nodes = folder.join("nodes");
     let prepared = fs::remove_dir_all(&nodes).or_else(|error| match error.kind() {
         io::ErrorKind::NotFound => Ok(()),
@@ -188,7 +208,7 @@ fn one(
         .and_then(|()| fs::create_dir_all(&nodes))
         .map_err(|source| LiveError::Io { what: format!("write to {}", nodes.display()), source })?;
     let played = thread::scope(|scope| {
-        let play = || live::play(scenario, seed, (broker, &nodes), app, interrupt.flag());
+        let play = || live::play_with_ledger(scenario, seed, (broker, &nodes), app, interrupt.flag());
         let thread = thread::Builder::new().name("live".to_owned()).stack_size(STACK_BYTES).spawn_scoped(scope, play);
         thread.map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     });
