@@ -347,8 +347,7 @@ impl Launch {
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
             // Held open for as long as we live: a node ends when its standard input does.
             .stdin(Stdio::piped())
-            // Erlang reports boot failures on standard output.
-            .stdout(log.try_clone().map_err(LiveError::io("open a log"))?)
+            .stdout(Stdio::null())
             .stderr(log)
             // Ctrl-C in a terminal is for us: the nodes are needed to the end.
             .process_group(0)

@@ -29,11 +29,13 @@ use super::{
 use crate::{
     history::{Event, EventKind, History, Nanos, nanos, recorder::Recorder},
     run::count_from,
-    scenario::{DrawnStep, QueueKind, Scenario, Step},
+    scenario::{Action, DrawnStep, QueueKind, Scenario, Step},
 };
 
 /// How often the timeline is looked at.
 pub const STEP: Duration = Duration::from_millis(10);
+/// Unsynced writes of this age survive a power loss (Linux's `dirty_expire_centisecs`).
+const WRITEBACK: Duration = Duration::from_secs(30);
 
 pub struct Ground {
     pub scenario: Rc<Scenario>,
@@ -73,6 +75,7 @@ impl Ground {
                 }
             }
         }
+        ground.await_writeback(target.0).await;
         Ok(ground)
     }
 
@@ -82,7 +85,18 @@ impl Ground {
         target: (&Broker, &Path),
         history: History,
     ) -> Result<Self, LiveError> {
-        Self::start(scenario, target, history, false).await
+        let ground = Self::start(scenario, target, history, false).await?;
+        ground.await_writeback(target.0).await;
+        Ok(ground)
+    }
+
+    /// RabbitMQ does not sync some files of its first boot, and cannot start if they are torn. A power loss is meant
+    /// to hit an established cluster, so the run begins after the kernel would have written them back.
+    async fn await_writeback(&self, broker: &Broker) {
+        let loses_power = self.scenario.steps.iter().any(|step| matches!(step.action, Action::PowerLoss { .. }));
+        if loses_power && matches!(broker, Broker::RabbitMq(_)) {
+            sleep(WRITEBACK).await;
+        }
     }
 
     async fn start(

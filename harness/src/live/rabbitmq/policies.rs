@@ -42,11 +42,17 @@ fn has_default_limit(queue: &Queue) -> bool {
 
 /// A note for the user if a message of the scenario's own clients has reached the default delivery limit.
 pub(in crate::live) fn default_limit_note(scenario: &Scenario, history: &History) -> Option<String> {
+    let mut redeliveries = BTreeMap::new();
     let queue = history.events.iter().find_map(|event| match &event.kind {
         EventKind::Deliver { queue, delivery, .. } | EventKind::GetReply { queue, delivery: Some(delivery), .. }
-            if delivery.delivery_count >= Some(DEFAULT_DELIVERY_LIMIT) =>
+            if delivery.redelivered =>
         {
-            scenario.queues.get(queue.0 as usize).filter(|queue| has_default_limit(queue))
+            let count = redeliveries.entry((*queue, delivery.message?)).or_insert(0);
+            *count += 1;
+            scenario
+                .queues
+                .get(queue.0 as usize)
+                .filter(|queue| *count >= DEFAULT_DELIVERY_LIMIT && has_default_limit(queue))
         }
         _ => None,
     })?;

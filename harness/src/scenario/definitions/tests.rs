@@ -98,6 +98,15 @@ fn what_a_scenario_cannot_say_is_refused_only_if_it_is_used() {
 }
 
 #[test]
+fn a_scenario_for_an_application_accepts_streams_and_files_without_queues() {
+    let scenario = "cluster = { nodes = 3, definitions = \"broker.json\" }";
+    let stream = r#"{"queues": [{"name": "log", "type": "stream"}]}"#;
+    assert!(read(scenario, stream).expect("it is accepted").contains("name = \"log\""));
+    assert!(read(scenario, r#"{"users": [{"name": "app"}]}"#).is_ok());
+    assert!(read(scenario, "{}").is_err());
+}
+
+#[test]
 fn what_is_wrong_with_the_taken_part_is_told_where_its_file_is_named() {
     let text = SCENARIO.replace("QUEUES", "");
     let wrong = BROKER.replace("\"x-message-ttl\"", "\"x-max-priority\": 300, \"x-message-ttl\"");

@@ -58,7 +58,8 @@ fn definitions_are_loaded_before_the_application_starts() {
     }"#;
     fs::write(folder.path().join("broker.json"), format!("\u{feff}{definitions}")).expect("a file");
     let scenario = "version = 1\nname = 'short'\nrun = { duration = '1s' }\n\
-                    cluster = { nodes = 1, definitions = 'broker.json', vhost = 'shop' }";
+                    cluster = { nodes = 1, definitions = 'broker.json', vhost = 'shop' }\n\
+                    publishers = [{ name = 'pub', queue = 'orders', rate = 1 }]";
     let mut command = live(folder.path(), scenario, &["--serve"]);
     let mut running = command.stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
     let mut lines = BufReader::new(running.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
@@ -78,7 +79,7 @@ fn an_unsupported_scenario_is_skipped_and_a_failed_start_shows_the_log() {
         fs::create_dir_all(home.join(part)).expect("a folder");
     }
     let server = home.join("sbin/rabbitmq-server");
-    fs::write(&server, "#!/bin/sh\necho BOOT FAILED\n").expect("a script");
+    fs::write(&server, "#!/bin/sh\necho BOOT FAILED >&2\n").expect("a script");
     fs::set_permissions(&server, Permissions::from_mode(0o755)).expect("it is executable");
     fs::write(folder.path().join("other.toml"), SHORT.replace("short", "other")).expect("a scenario");
     let mirrored = SHORT.replace("\"orders\" }", "\"orders\", type = \"mirrored\" }");
