@@ -28,12 +28,21 @@ const REPORT: &str = "inearizable";
 
 /// What the logger of operations wrote in a line.
 fn logged(line: &str) -> Option<&str> {
-    LOGGERS.iter().find_map(|logger| line.split_once(logger)).map(|(_, rest)| rest)
+    // `jepsen.util$fn` in a stack trace and `jepsen.util.Lock` in the test's options are not the logger.
+    let mut rests = LOGGERS.iter().filter_map(|logger| line.split_once(logger)).map(|(_, rest)| rest);
+    let rest = rests.find(|rest| !rest.starts_with(['$', '.', '/']))?;
+    Some(rest.trim_start_matches(|c: char| c.is_whitespace() || "-:".contains(c)))
+}
+
+/// Whether a line is an event written by the logger, as opposed to a string or a comment that quotes one.
+pub(super) fn is_logged_event(line: &str) -> bool {
+    let is_quoted = |rest: &str| line[..line.len() - rest.len()].contains('"') || line.trim_start().starts_with(';');
+    logged(line).is_some_and(|rest| event_line::is_one(rest) && !is_quoted(rest))
 }
 
 /// Whether a line is one of a Jepsen log.
 pub(super) fn is_log_line(line: &str) -> bool {
-    !line.trim_start().starts_with(['{', '[', '(', '"']) && logged(line).is_some()
+    !line.trim_start().starts_with(['{', '[', '(', '"']) && logged(line).is_some() || is_logged_event(line)
 }
 
 /// A line that looks like an operation, but not of the logger.
@@ -66,7 +75,7 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
             }
             continue;
         };
-        let rest = rest.trim_start_matches(|c: char| c.is_whitespace() || "-:".contains(c)).trim_end();
+        let rest = rest.trim_end();
         let begin = begin + (rest.as_ptr() as usize - line.as_ptr() as usize);
         let span = begin..begin + rest.len();
         match event_line::parse(rest) {
