@@ -11,7 +11,7 @@ use std::{
 
 use crate::{
     fail, journal, original,
-    page::{FAILS_READS, FAILS_SYNCS, FAILS_WRITES, Word},
+    page::{FAILS_READS, FAILS_SYNCS, FAILS_WRITES, Word, entry},
     real::pause,
     shared::{count, data, get, wait_while},
 };
@@ -32,15 +32,14 @@ unsafe extern "C" {
 
 /// Does something with the path of an open file, if it is one of the node's. Takes no memory from the heap before that
 /// is certain: who writes to a pipe may be in the middle of a signal.
-fn stored<T>(file: c_int, then: impl FnOnce(&Path) -> T) -> Option<T> {
+pub fn stored<T>(file: c_int, then: impl FnOnce(&Path) -> T) -> Option<T> {
     let (mut link, mut path) = ([0; 32], [0; 4096]);
     write!(&mut link[..], "/proc/self/fd/{file}").ok()?;
     // SAFETY: a zero follows the link's name, and there is room for as many bytes as are asked for.
     let bytes = unsafe { readlink(link.as_ptr().cast(), path.as_mut_ptr(), path.len()) };
-    let path = &path[..usize::try_from(bytes).ok()?];
-    // A file that was removed meanwhile has no path.
-    let is_stored = path.starts_with(data()?.as_os_str().as_bytes()) && !path.ends_with(b" (deleted)");
-    is_stored.then(|| then(Path::new(OsStr::from_bytes(path))))
+    let path = Path::new(OsStr::from_bytes(&path[..usize::try_from(bytes).ok()?]));
+    // This includes the data directory itself, and unlinked files, which a power loss can bring back.
+    path.starts_with(data()?).then(|| then(path))
 }
 
 fn is_stored(file: c_int) -> bool {
@@ -77,7 +76,7 @@ fn before_write(file: c_int, at: Option<i64>, bytes: usize) -> Result<(), c_int>
     stored(file, write).unwrap_or(Ok(()))
 }
 
-fn sync(file: c_int, real: unsafe extern "C" fn(c_int) -> c_int) -> c_int {
+fn sync(file: c_int, kind: u64, real: unsafe extern "C" fn(c_int) -> c_int) -> c_int {
     // SAFETY: the same contract as the function that this stands in for.
     let sync = || unsafe { real(file) };
     if get(Word::Files) == 0 || !is_stored(file) {
@@ -95,7 +94,7 @@ fn sync(file: c_int, real: unsafe extern "C" fn(c_int) -> c_int) -> c_int {
     let written = journal::length();
     let synced = sync();
     if synced == 0 {
-        journal::is_synced(file, written);
+        journal::is_synced(file, written, kind);
     }
     synced
 }
@@ -152,12 +151,22 @@ fn total(from: *const Piece, pieces: c_int) -> usize {
 /// As the C library's function of this name.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fsync(file: c_int) -> c_int {
-    sync(file, original!(c"fsync", fn(c_int) -> c_int))
+    sync(file, entry::SYNC, original!(c"fsync", fn(c_int) -> c_int))
 }
 
 /// # Safety
 /// As the C library's function of this name.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
-    sync(file, original!(c"fdatasync", fn(c_int) -> c_int))
+    sync(file, entry::DATA_SYNC, original!(c"fdatasync", fn(c_int) -> c_int))
+}
+
+/// # Safety
+/// As the C library's function of this name.
+#[unsafe(no_mangle)]
+pub unsafe extern "C" fn close(file: c_int) -> c_int {
+    stored(file, |_| journal::will_close(file));
+    let real = original!(c"close", fn(c_int) -> c_int);
+    // SAFETY: the same contract as the intercepted function.
+    unsafe { real(file) }
 }

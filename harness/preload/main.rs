@@ -9,6 +9,7 @@
 mod clock;
 mod file;
 mod journal;
+mod metadata;
 mod page;
 mod real;
 mod shared;

@@ -56,7 +56,32 @@ pub const PAGE: &str = "FERRET_PAGE";
 pub const DATA: &str = "FERRET_DATA";
 pub const UNSYNCED: &str = "FERRET_UNSYNCED";
 
-/// An entry in the file of what was not synced begins with so many numbers. Of a write that is to begin: 0, the file's
-/// number, where it writes, how many bytes, how long the file was, when, how long its path is, and how much stood there
-/// before; the last two follow. Of a sync: 1, the file's number, and how long the file of entries was when it began.
+/// The journal's path with this extension is the directory that holds backups of removed files.
+pub const REMOVED: &str = "removed";
+
+/// The file system commits metadata changes by itself after this time, as ext4 does by default.
+pub const COMMIT_INTERVAL_NS: u64 = 5_000_000_000;
+
+/// A journal entry begins with this many numbers: its kind, an inode, three arguments, the time, and the lengths of the
+/// path and the payload that follow.
 pub const FIELDS: usize = 8;
+
+/// The kinds of journal entries, with their arguments.
+pub mod entry {
+    /// The offset, the number of bytes, and the file's previous length. The payload is the overwritten data.
+    pub const WRITE: u64 = 0;
+    /// A completed `fsync`: the journal's size when it began.
+    pub const SYNC: u64 = 1;
+    /// A completed `fdatasync`: the journal's size when it began.
+    pub const DATA_SYNC: u64 = 2;
+    /// The new length, 0, and the previous length. The payload is the data that was cut off.
+    pub const TRUNCATE: u64 = 3;
+    /// A new file, link or directory. No arguments.
+    pub const CREATE: u64 = 4;
+    /// The removed inode and the number of its backup.
+    pub const REMOVE: u64 = 5;
+    /// The replaced inode, or 0, and the number of its backup. The payload is the previous path.
+    pub const RENAME: u64 = 6;
+    /// A descriptor that was open for writing is closed. No arguments.
+    pub const CLOSE: u64 = 7;
+}

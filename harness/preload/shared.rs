@@ -10,6 +10,8 @@ use std::{
 };
 
 use crate::{
+    file::close,
+    metadata::open,
     page::{DATA, PAGE, WORDS, Word},
     real::pause,
 };
@@ -25,8 +27,6 @@ const LOOK: Duration = Duration::from_millis(2);
 
 unsafe extern "C" {
     fn getenv(name: *const c_char) -> *const c_char;
-    fn open(path: *const c_char, flags: c_int, ...) -> c_int;
-    fn close(file: c_int) -> c_int;
     fn mmap(at: *mut c_void, bytes: usize, may: c_int, flags: c_int, file: c_int, offset: i64) -> *mut c_void;
 }
 
@@ -49,7 +49,7 @@ fn find() -> &'static Page {
     // is too short for it would end the process at the first look: Ferret writes it whole before it starts anybody.
     let page = unsafe {
         let path = variable(PAGE);
-        let file = if path.is_null() { -1 } else { open(path, READ_WRITE | CLOSE_ON_EXEC) };
+        let file = if path.is_null() { -1 } else { open(path, READ_WRITE | CLOSE_ON_EXEC, 0) };
         let mut mapped = ptr::null_mut();
         if file >= 0 {
             mapped = mmap(ptr::null_mut(), size_of::<Page>(), MAY_READ_WRITE, SHARED, file, 0);

@@ -232,5 +232,6 @@ impl Drop for Machine {
     fn drop(&mut self) {
         // It may never have been written.
         let _ = fs::remove_file(&self.unsynced);
+        let _ = fs::remove_dir_all(self.unsynced.with_extension(page::REMOVED));
     }
 }

@@ -1,126 +1,36 @@
-//! What befalls a real node's files behind its back: a power loss takes what was not synced, or some of it, and bits
-//! rot.
+//! Faults that change a real node's files directly: power loss and bit rot.
+//!
+//! A power loss models a journalling file system such as ext4 or XFS. Data is durable after a sync of its file.
+//! Metadata changes (create, unlink, rename, truncate) become durable in order, and a sync of any file commits all
+//! earlier ones, unless it is an `fdatasync` that only flushes overwritten data. POSIX guarantees less, but programs
+//! that never sync a directory work on these file systems. `docs/ferret/power-loss.md` has the rules and their limits.
 
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    os::unix::{
-        ffi::OsStrExt,
-        fs::{FileExt, MetadataExt},
-    },
-    path::{Path, PathBuf},
-};
+mod journal;
+mod rollback;
+
+use std::{fs, io, os::unix::fs::FileExt, path::Path};
 
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 
-use super::machine::page::FIELDS;
+use super::machine::page::REMOVED;
 
-/// What a disk writes as a whole, or not at all.
-const SECTOR_BYTES: u64 = 512;
-/// Linux writes to the disk by itself what is older, in nanoseconds.
-const WRITTEN_BACK: u64 = 30_000_000_000;
-
-/// A write that may not have reached the disk.
-struct Write {
-    /// Where it stands among the entries.
-    place: u64,
-    at: u64,
-    bytes: u64,
-    /// How long the file was.
-    length: u64,
-    when: u64,
-    path: PathBuf,
-    old: Vec<u8>,
-}
-
-/// The writes to each file, by its number, that no later sync has made safe.
-fn unsynced(entries: &[u8]) -> BTreeMap<u64, Vec<Write>> {
-    let mut writes: BTreeMap<u64, Vec<Write>> = BTreeMap::new();
-    let mut rest = entries;
-    while let Some((head, tail)) = rest.split_at_checked(FIELDS * 8) {
-        let place = (entries.len() - rest.len()) as u64;
-        let mut fields = head.chunks_exact(8).map(|field| u64::from_le_bytes(field.try_into().expect("eight bytes")));
-        let [kind, file, at, bytes, length, when, path, old] = std::array::from_fn(|_| fields.next().unwrap_or(0));
-        // The last one may be half written: its node was killed.
-        let Some((path, tail)) = tail.split_at_checked(path as usize) else { break };
-        let Some((old, tail)) = tail.split_at_checked(old as usize) else { break };
-        rest = tail;
-        let of_file = writes.entry(file).or_default();
-        if kind == 1 {
-            of_file.retain(|write| write.place >= at);
-        } else {
-            let path = std::ffi::OsStr::from_bytes(path).into();
-            of_file.push(Write { place, at, bytes, length, when, path, old: old.to_owned() });
-        }
-    }
-    writes.retain(|_, writes| !writes.is_empty());
-    writes
-}
-
-/// Puts the files back to what the disk had of them for certain, and then again, here and there, a sector of what was
-/// on its way. `entries` is the file in which their node has told of each write; it is empty afterwards. How many bytes
-/// are gone. `now` is on the clock of the entries.
+/// Undoes a random part of the changes in the journal `entries` that are not durable at the time `now`, and empties the
+/// journal. Returns the number of written bytes that were lost.
 ///
 /// # Errors
 /// A file that cannot be changed.
 pub fn lose_unsynced(entries: &Path, now: u64, seed: u64) -> io::Result<u64> {
-    let text = match fs::read(entries) {
+    let bytes = match fs::read(entries) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        text => text?,
+        bytes => bytes?,
     };
+    let changes = journal::changes(&bytes, now);
+    let uncommitted = changes.iter().filter(|change| change.is_metadata() && !change.is_durable).count();
     let mut dice = Pcg64::seed_from_u64(seed);
-    let mut lost = 0;
-    for (number, mut writes) in unsynced(&text) {
-        writes.retain(|write| now.saturating_sub(write.when) < WRITTEN_BACK);
-        if writes.is_empty() {
-            continue;
-        }
-        let path = &writes[writes.len() - 1].path;
-        // A file that was removed, and another one under its name, have lost nothing.
-        match fs::File::options().read(true).write(true).open(path) {
-            Ok(file) if file.metadata()?.ino() == number => lost += forget(&file, &writes, &mut dice)?,
-            _ => {}
-        }
-    }
+    let surviving = if dice.random_bool(0.5) { 0 } else { dice.random_range(0..=uncommitted) };
+    let lost = rollback::roll_back(&changes, surviving, &entries.with_extension(REMOVED), &mut dice)?;
     fs::write(entries, [])?;
-    Ok(lost)
-}
-
-fn forget(file: &fs::File, writes: &[Write], dice: &mut Pcg64) -> io::Result<u64> {
-    // Most disks had none of it yet, others half or all.
-    let kept = [0.0, 0.0, 0.5, 1.0][dice.random_range(0..4)];
-    let length = file.metadata()?.len();
-    let mut survivors = BTreeMap::new();
-    let mut lost = 0;
-    for write in writes {
-        let sectors = write.at / SECTOR_BYTES..(write.at + write.bytes).div_ceil(SECTOR_BYTES);
-        for sector in sectors {
-            let start = sector * SECTOR_BYTES;
-            let bytes = length.saturating_sub(start).min(SECTOR_BYTES);
-            if bytes == 0 || survivors.contains_key(&start) {
-                continue;
-            }
-            let mut contents = vec![0; bytes as usize];
-            file.read_exact_at(&mut contents, start)?;
-            let survives = dice.random_bool(kept);
-            lost += if survives { 0 } else { bytes.min(write.bytes) };
-            survivors.insert(start, survives.then_some(contents));
-        }
-    }
-    for write in writes.iter().rev() {
-        file.write_all_at(&write.old, write.at)?;
-        file.set_len(write.length)?;
-        // What was written before belongs to a file that is gone, and had the same number.
-        if write.length == 0 {
-            break;
-        }
-    }
-    for (start, contents) in survivors {
-        if let Some(contents) = contents {
-            file.write_all_at(&contents, start)?;
-        }
-    }
     Ok(lost)
 }
 
@@ -160,7 +70,12 @@ pub fn rot(folder: &Path, bits: u64, seed: u64) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::{
+        os::unix::{ffi::OsStrExt, fs::MetadataExt},
+        path::PathBuf,
+    };
+
+    use super::{journal::WRITTEN_BACK, rollback::SECTOR_BYTES, *};
 
     /// An entry as the library in a node's process writes it.
     fn entry(fields: [u64; 6], path: &Path, old: &[u8]) -> Vec<u8> {
