@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use crate::{GateRecord, RunRecord, Verdict, escape::clip, finding};
+use crate::{GateRecord, RunRecord, ScenarioWarning, Verdict, escape::clip, finding};
 
 /// GitHub shows ten errors per step and drops the rest without a word.
 const ANNOTATIONS_MAX: usize = 10;
@@ -14,7 +14,8 @@ const ANNOTATIONS_MAX: usize = 10;
 const MESSAGE_CHARACTERS_MAX: usize = 1_000;
 
 /// One `::error` line for each scenario and way to fail, at the line of the scenario's file that says what was asked;
-/// then, for a gate, one for each check of its policy that failed.
+/// then, for a gate, one for each check of its policy that failed; then one `::warning` line for each scenario and
+/// warning.
 pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> String {
     let mut lines = Vec::new();
     let mut told: Vec<(&str, Verdict, u32)> = Vec::new();
@@ -42,15 +43,24 @@ pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> Stri
             lines.push(error(&gate.policy, check.line, &title, &format!("{}{replay}", check.finding)));
         }
     }
-    limited(lines, "failures are in the summary")
+    let warnings = ScenarioWarning::all(runs).iter().map(warning).collect();
+    limited("error", lines, "failures are in the summary")
+        + &limited("warning", warnings, "warnings are in the summary")
+}
+
+fn warning(warning: &ScenarioWarning<'_>) -> String {
+    let scenario = &warning.run.scenario;
+    let line = line_with(&scenario.text, |line| line.trim_start().starts_with("name")).unwrap_or(1);
+    let title = format!("{}: {}", scenario.name, warning.title());
+    annotation("warning", &scenario.path, line, &title, &warning.result.warning_text())
 }
 
 /// As many as GitHub shows; the last says how many more there are, and where.
-fn limited(mut lines: Vec<String>, more: &str) -> String {
+fn limited(level: &str, mut lines: Vec<String>, more: &str) -> String {
     if lines.len() > ANNOTATIONS_MAX {
         let left_out = lines.len() - (ANNOTATIONS_MAX - 1);
         lines.truncate(ANNOTATIONS_MAX - 1);
-        lines.push(format!("::error title=ferret::{left_out} more {more}"));
+        lines.push(format!("::{level} title=ferret::{left_out} more {more}"));
     }
     let mut out = String::new();
     for line in lines {
@@ -72,7 +82,7 @@ pub struct FileError {
 /// One `::error` line for each mistake.
 pub fn render_file_errors(errors: &[FileError]) -> String {
     let line = |one: &FileError| error(&one.file, one.line, &one.title, &one.message);
-    limited(errors.iter().map(line).collect(), "mistakes are in the log")
+    limited("error", errors.iter().map(line).collect(), "mistakes are in the log")
 }
 
 /// The line of the scenario's file that asks for what was not given: the step without effect, the threshold, or else
@@ -98,8 +108,12 @@ fn line_with(text: &str, fits: impl Fn(&str) -> bool) -> Option<u32> {
 }
 
 fn error(file: &str, line: u32, title: &str, message: &str) -> String {
+    annotation("error", file, line, title, message)
+}
+
+fn annotation(level: &str, file: &str, line: u32, title: &str, message: &str) -> String {
     let message = data(&clip(message, MESSAGE_CHARACTERS_MAX));
-    format!("::error file={},line={line},title={}::{message}", property(file), property(title))
+    format!("::{level} file={},line={line},title={}::{message}", property(file), property(title))
 }
 
 fn data(text: &str) -> String {

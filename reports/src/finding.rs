@@ -13,7 +13,10 @@ pub(crate) fn word(verdict: Verdict) -> &'static str {
 
 /// The finding that follows the verdict's word: "13 invariants hold through 3 faults".
 pub(crate) fn headline(run: &RunRecord) -> String {
-    let found = found(run);
+    let found = match run.warnings().count() {
+        0 => found(run),
+        warnings => format!("{}; {}", found(run), some(warnings, "warning")),
+    };
     match remarks(run) {
         Some(remarks) => format!("{found}; {remarks}"),
         None => found,
@@ -54,7 +57,7 @@ fn found(run: &RunRecord) -> String {
         Verdict::Pass => {
             let violated = named(run, InvariantVerdict::Violated);
             if violated.is_empty() {
-                let holding = named(run, InvariantVerdict::Holds).len();
+                let holding = named(run, InvariantVerdict::Holds).len() - run.warnings().count();
                 format!("{} {} {}", some(holding, "invariant"), verb(holding, "holds", "hold"), through_faults(run))
             } else {
                 format!("found what the scenario expects: {} violated", list(&violated))
@@ -129,6 +132,7 @@ pub(crate) fn by_urgency(invariants: &[InvariantResult]) -> Vec<&InvariantResult
             InvariantVerdict::Violated | InvariantVerdict::Undecided => 1,
             InvariantVerdict::NotRecoverable => 2,
             InvariantVerdict::Vacuous if invariant.required => 3,
+            InvariantVerdict::Holds if invariant.is_warning() => 3,
             InvariantVerdict::Holds => 4,
             InvariantVerdict::Vacuous => 5,
         };

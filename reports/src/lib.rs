@@ -20,6 +20,7 @@ mod record;
 mod store;
 mod sweep;
 mod title;
+mod warning;
 
 pub use annotations::{FileError, render_annotations, render_file_errors};
 pub use availability::{Attempt, Availability, Recovery, Service, ServiceWatch, Silence};
@@ -41,6 +42,7 @@ pub use quantity::{count as grouped, duration as took, size};
 pub use record::*;
 pub use store::*;
 pub use sweep::*;
+pub use warning::ScenarioWarning;
 
 /// The JSON schema of [`SweepRecord`], which is what `sweep.json` holds.
 pub fn sweep_schema() -> serde_json::Value {

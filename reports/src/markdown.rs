@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, fmt::Write};
 
 use crate::{
-    GateRecord, InvariantVerdict, RunRecord, Unmade, Verdict,
+    GateRecord, InvariantVerdict, RunRecord, ScenarioWarning, Unmade, Verdict,
     escape::{clip, markdown, markdown_code, markdown_code_block},
     finding,
     quantity::{count, instant, seconds},
@@ -18,6 +18,9 @@ const TABLE_BYTES_MAX: usize = 400_000;
 
 /// Room that is kept for the notes about what was left out.
 const NOTES_BYTES: usize = 1_000;
+
+/// The limit for the list of warnings.
+const WARNINGS_BYTES_MAX: usize = 50_000;
 
 /// One cell or sentence.
 const TEXT_CHARACTERS_MAX: usize = 2_000;
@@ -114,6 +117,24 @@ fn not_run(unmade: &Unmade, titles: &Titles<'_>) -> String {
     out
 }
 
+/// Each warning once for each scenario.
+fn warnings(runs: &[RunRecord], titles: &Titles<'_>) -> String {
+    let warnings = ScenarioWarning::all(runs);
+    if warnings.is_empty() {
+        return String::new();
+    }
+    let items = warnings.iter().map(|warning| {
+        let scenario = titles.of(&warning.run.scenario.name, &warning.run.scenario.path);
+        format!("- **{}**, {}: {}\n", cell(&scenario), cell(&warning.title()), text(&warning.result.warning_text()))
+    });
+    let mut out = "\n### ⚠️ Warnings\n\n".to_owned();
+    let left_out = push_while(&mut out, items, WARNINGS_BYTES_MAX);
+    if left_out > 0 {
+        let _ = write!(out, "\n_{} more warnings are in the HTML report._\n", count(left_out as u64));
+    }
+    out
+}
+
 /// `1, 4 to 50`.
 fn ranges(seeds: &BTreeSet<u64>) -> String {
     let mut ranges: Vec<(u64, u64)> = Vec::new();
@@ -147,6 +168,7 @@ fn render(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, lead: String) -
         let _ = write!(out, "\n_{} more runs are not shown here: the table is full._\n", count(left_out as u64));
     }
     out.push_str(&not_run(unmade, &titles));
+    out.push_str(&warnings(runs, &titles));
     let left_out =
         push_while(&mut out, failed.iter().map(|run| details(run, &titles)), MARKDOWN_BYTES_MAX - NOTES_BYTES);
     if left_out > 0 {

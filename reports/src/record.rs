@@ -33,6 +33,7 @@ pub struct RunRecord {
     pub verdict: Verdict,
     /// Why the verdict is what it is, one sentence per reason; empty for a plain pass.
     pub reasons: Vec<String>,
+    #[serde(serialize_with = "crate::warning::serialize_marked")]
     pub invariants: Vec<InvariantResult>,
     pub faults: Vec<FaultRecord>,
     /// Every chaos point of the broker; empty for a run without chaos.
@@ -190,6 +191,7 @@ impl Verdict {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = crate::warning::describe_mark)]
 pub struct InvariantResult {
     /// The invariant's name, such as `no-confirmed-loss`.
     pub name: String,
@@ -204,7 +206,7 @@ pub struct InvariantResult {
     /// What was checked, in plural: "confirmed messages".
     pub unit: String,
     /// What the user lost by a violation, in a few words: "3 confirmed messages were lost". `None` in records of
-    /// earlier versions.
+    /// earlier versions. A result that holds has it only if it is a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
     /// The witness of a violation, or the reason for being undecided, in one or two sentences.

@@ -25,7 +25,9 @@ pub use history::{is_history_html, render_history_html};
 pub use load::render_load_html;
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
-use crate::{EventLog, InvariantVerdict, RunRecord, Unmade, Verdict, escape::html, finding, quantity::count};
+use crate::{
+    EventLog, InvariantResult, InvariantVerdict, RunRecord, Unmade, Verdict, escape::html, finding, quantity::count,
+};
 
 /// A run of an overview, and where its own page is, relative to the overview's.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +67,15 @@ fn tone(verdict: Verdict) -> &'static str {
         Verdict::Threshold | Verdict::Undecided | Verdict::Incomplete => "warn",
         Verdict::Vacuous => "void",
     }
+}
+
+/// A warning gets an exclamation mark, because the question mark of its tone means undecided.
+fn result_icon(result: &InvariantResult) -> &'static str {
+    icon(if result.is_warning() { "over" } else { result_tone(result) })
+}
+
+fn result_tone(result: &InvariantResult) -> &'static str {
+    if result.is_warning() { "warn" } else { invariant_tone(result.verdict) }
 }
 
 fn invariant_tone(verdict: InvariantVerdict) -> &'static str {

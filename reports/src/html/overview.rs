@@ -7,7 +7,7 @@ use std::{
 
 use super::{LinkedRun, badge, run::sentence, sweep, tone, verdict_icon, witness};
 use crate::{
-    RunRecord, Unmade, Verdict,
+    RunRecord, ScenarioWarning, Unmade, Verdict,
     escape::html,
     finding,
     quantity::{count, seconds, some, speed},
@@ -31,11 +31,27 @@ pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &Unmade, verdict: Verdict
     );
     if !runs.is_empty() {
         out.push_str(&causes(runs));
+        out.push_str(&warnings(&records));
         out.push_str(&sweep::matrices(runs));
         out.push_str(&sweep::coverage(&records));
     }
     out.push_str("</main>\n");
     out
+}
+
+/// Each warning once for each scenario.
+fn warnings(runs: &[&RunRecord]) -> String {
+    let mut out = String::new();
+    for warning in ScenarioWarning::all(runs.iter().copied()) {
+        let _ = writeln!(
+            out,
+            "<article class=\"cause warn\"><h3>{}: {}</h3><p class=why>{}</p></article>",
+            html(&warning.run.scenario.name),
+            html(&warning.title()),
+            html(&sentence(&warning.result.warning_text()))
+        );
+    }
+    if out.is_empty() { out } else { format!("<section id=warnings><h2>Warnings</h2>\n{out}</section>\n") }
 }
 
 /// Runs that failed in the same way.

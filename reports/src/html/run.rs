@@ -5,8 +5,8 @@ use std::fmt::Write;
 use serde_json::json;
 
 use super::{
-    badge, checked, frame, icon, invariant_tone, losses, outcomes, overview, recovery, regions::region, standstills,
-    tables, tone, witness,
+    badge, checked, frame, losses, outcomes, overview, recovery, regions::region, result_icon, result_tone,
+    standstills, tables, tone, witness,
 };
 use crate::{
     EventLog, Gaps, InvariantVerdict, Quantiles, RunRecord,
@@ -209,7 +209,7 @@ fn invariants(run: &RunRecord, number: usize) -> String {
     }
     let mut out = format!("<section><h3>{}</h3>\n<ul class=invariants>", invariants_title(run));
     for invariant in finding::by_urgency(&run.invariants) {
-        let tone = invariant_tone(invariant.verdict);
+        let tone = result_tone(invariant);
         let name = if witness::has_one(invariant) {
             format!("<a href=\"#{}\">{}</a>", html(&witness::anchor(invariant, number)), html(&invariant.name))
         } else {
@@ -230,8 +230,8 @@ fn invariants(run: &RunRecord, number: usize) -> String {
             out,
             "<li class={tone}><span class=mark>{icon}{word}</span><div><h4>{name}</h4>{promise}<p \
              class=checked>{amount}{optional}</p>{such}</div></li>",
-            icon = icon(tone),
-            word = invariant.verdict.word(),
+            icon = result_icon(invariant),
+            word = invariant.word(),
             such = if witness::has_one(invariant) { String::new() } else { witness::in_a_line(invariant) },
         );
     }
@@ -240,11 +240,12 @@ fn invariants(run: &RunRecord, number: usize) -> String {
 }
 
 fn invariants_title(run: &RunRecord) -> String {
-    let of = |verdict| run.invariants.iter().filter(|i| i.verdict == verdict).count();
+    let of = |verdict| run.invariants.iter().filter(|i| i.verdict == verdict && !i.is_warning()).count();
     let parts: Vec<String> = [
         (of(InvariantVerdict::Violated), "violated"),
         (of(InvariantVerdict::Undecided), "undecided"),
         (of(InvariantVerdict::NotRecoverable), "not recoverable"),
+        (run.warnings().count(), "with a warning"),
         (of(InvariantVerdict::Holds), "hold"),
         (of(InvariantVerdict::Vacuous), "vacuous"),
     ]

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{LinkedRun, icon, invariant_tone, tone};
+use super::{LinkedRun, icon, result_tone, tone};
 use crate::{
     RunRecord, SometimesResult, Verdict,
     escape::{clip, html},
@@ -54,7 +54,7 @@ pub(super) fn matrices(runs: &[LinkedRun<'_>]) -> String {
 const LEGEND: &str = "<ul class=legend><li><svg viewBox=\"0 0 14 14\"><rect class=good x=1 y=1 width=12 height=12 /></svg>holds\
     </li><li><svg viewBox=\"0 0 14 14\"><rect class=bad x=1 y=1 width=12 height=12 /><path class=cross d=\"M4 4l6 6M10 \
     4l-6 6\"/></svg>violated</li><li><svg viewBox=\"0 0 14 14\"><rect class=warn x=1 y=1 width=12 height=12 /><path \
-    class=cross d=\"M4 7h6\"/></svg>undecided or not recoverable</li><li><svg viewBox=\"0 0 14 14\"><rect class=void \
+    class=cross d=\"M4 7h6\"/></svg>warning, undecided or not recoverable</li><li><svg viewBox=\"0 0 14 14\"><rect class=void \
     x=4.5 y=4.5 width=5 height=5 /></svg>nothing to check</li></ul>";
 
 /// One column per seed, one row for the verdict and one per invariant.
@@ -83,7 +83,7 @@ fn matrix(out: &mut String, runs: &[LinkedRun<'_>]) {
         cell(&mut cells, tone(run.record.verdict), x, HEAD);
         for invariant in &run.record.invariants {
             let row = names.iter().position(|name| *name == invariant.name).map_or(0, |row| row + 1);
-            cell(&mut cells, invariant_tone(invariant.verdict), x, HEAD + row * CELL + 4);
+            cell(&mut cells, result_tone(invariant), x, HEAD + row * CELL + 4);
         }
     }
     for (class, path) in &cells {

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use super::{icon, invariant_tone, run::sentence};
+use super::{result_icon, result_tone, run::sentence};
 use crate::{
     InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind,
     escape::html,
@@ -22,7 +22,7 @@ const EVENTS_MAX: usize = 200;
 /// Whether there is more to say than the verdict.
 pub(super) fn has_one(invariant: &InvariantResult) -> bool {
     let calm = matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous);
-    !calm && (invariant.explanation.is_some() || !invariant.witness.is_empty())
+    invariant.is_warning() || !calm && (invariant.explanation.is_some() || !invariant.witness.is_empty())
 }
 
 /// What stands beside a good verdict, in a line.
@@ -49,11 +49,14 @@ pub(super) fn witnesses(run: &RunRecord, number: usize) -> String {
 
 /// The first is in sight; the others mostly follow from it, and open on demand.
 fn one(run: &RunRecord, invariant: &InvariantResult, number: usize, first: bool) -> String {
-    let tone = invariant_tone(invariant.verdict);
-    let explanation =
-        invariant.explanation.as_deref().map_or(String::new(), |e| format!("<p>{}</p>", html(&sentence(e))));
+    let tone = result_tone(invariant);
+    let (title, explanation) = match invariant.is_warning() {
+        true => (format!("Warning: {}", invariant.name), Some(invariant.warning_text())),
+        false => (format!("{} is {}", invariant.name, invariant.word()), invariant.explanation.clone()),
+    };
+    let explanation = explanation.map_or(String::new(), |e| format!("<p>{}</p>", html(&sentence(&e))));
     let anchor = html(&anchor(invariant, number));
-    let head = format!("<h3>{}{} is {}</h3>{explanation}", icon(tone), html(&invariant.name), invariant.verdict.word());
+    let head = format!("<h3>{}{}</h3>{explanation}", result_icon(invariant), html(&title));
     let picture = picture(run, &invariant.witness, Some(number));
     if first {
         format!("<section class=\"witness {tone}\" id=\"{anchor}\">{head}{picture}</section>\n")

@@ -6,6 +6,7 @@ mod junit;
 mod markdown;
 mod sample;
 mod schema;
+mod warnings;
 
 /// A passing run in which every text from outside tries to become markup.
 fn hostile() -> ferret_reports::RunRecord {
