@@ -4,6 +4,7 @@ mod bare;
 mod cast;
 mod clerk;
 mod events;
+mod findings;
 mod measure;
 mod nodes;
 mod samples;
@@ -25,7 +26,7 @@ use std::{
 
 use ferret_reports::{
     FaultRecord, InvariantResult, InvariantVerdict, Latency, MessageCounts, PANIC, RECORD_VERSION, RunRecord,
-    ScenarioInfo, Timeline, Verdict, WitnessEvent, WitnessKind,
+    ScenarioInfo, Standstill, Timeline, Verdict, WitnessEvent, WitnessKind,
 };
 use warren::platform::Sabotage;
 
@@ -210,8 +211,8 @@ pub(crate) fn judged_from_outside(
     (output.record, output.history)
 }
 
-/// The record of a run of somebody's own application: only `owed` is checked of the broker, and what was `found` of the
-/// application stands beside it.
+/// The record of an application's run. The invariants in `owed` are checked here, and `found` has the caller's results.
+/// A violated finding among them may become a warning. An undecided result makes the run undecided.
 pub(crate) fn judged_application(
     scenario: &Scenario,
     seed: u64,
@@ -219,12 +220,15 @@ pub(crate) fn judged_application(
     faults: Vec<FaultRecord>,
     (owed, found): (&'static [Invariant], Vec<InvariantResult>),
     stopped: bool,
+    standstills: Vec<Standstill>,
 ) -> (RunRecord, History) {
     let role = |name: &String| timeline::ClientRole { name: name.clone(), role: "application" };
     let roles = history.clients.iter().map(role).collect();
     let from_outside = true;
     let played = Played { history, faults, roles, stopped, from_outside, owed: Some(owed), found, ..Played::default() };
-    let output = judge(scenario, seed, &RunOptions::default(), played);
+    let mut figures = Figures::of(&played.history, &played.roles);
+    figures.timeline.standstills = standstills;
+    let output = judge_with(scenario, seed, &RunOptions::default(), played, figures);
     (output.record, output.history)
 }
 
@@ -256,21 +260,34 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
     let asked = &scenario.expect.invariants | &scenario.expect.violated;
     let owed = played.owed.map_or_else(|| check::concerning(&history, &asked), <[_]>::to_vec);
     record.invariants = check::check(&history, &config, &owed);
+    let (has_application, first_found) = (played.owed.is_some(), record.invariants.len());
+    let is_undecided = played.found.iter().any(|result| result.verdict == InvariantVerdict::Undecided);
     record.invariants.extend(played.found);
+    if !has_application {
+        let published = record.messages.published;
+        record.invariants.extend(findings::of_builtin_clients(scenario, &history, &figures.discards, published));
+    }
     for result in &mut record.invariants {
         // What only a look into the nodes shows is not there to be checked from outside.
         let blind = played.from_outside && result.verdict == InvariantVerdict::Vacuous;
         result.required = verdict::required(&scenario.expect, &result.name) && !blind;
     }
+    findings::apply_severities(scenario, has_application, &mut record.invariants[first_found..]);
     let (panic, failure) = blame(scenario, &history, played.failure);
     record.invariants.extend(panic);
     record.thresholds = verdict::thresholds(&scenario.expect, &record, &figures);
+    record.thresholds.extend(verdict::standstill(scenario, has_application.then_some(&record.timeline.standstills)));
     record.sometimes = verdict::sometimes(&figures, &scenario.expect.sometimes);
     // From outside, much of it goes unseen: that it was not noticed does not say that it never happened.
     record.sometimes.retain(|result| result.count > 0 || result.required || !played.from_outside);
     (record.verdict, record.reasons) =
         verdict::verdict(&scenario.expect, &record.invariants, &record.faults, &record.thresholds);
-    if record.messages.published == 0 && !history.has_temporary_messages() {
+    // This also applies where the scenario expects a violation.
+    if is_undecided {
+        record.verdict = record.verdict.max(Verdict::Undecided);
+    }
+    let has_consumed = has_application && record.messages.delivered > record.messages.drained;
+    if record.messages.published == 0 && !has_consumed && !history.has_temporary_messages() {
         record.verdict = record.verdict.max(Verdict::Vacuous);
         record.reasons.push("nothing was published: there was nothing to lose".into());
     }

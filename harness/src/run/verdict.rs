@@ -3,12 +3,14 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_reports::{
-    FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult,
+    FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult, Standstill,
     ThresholdResult, Verdict, grouped, size, violated,
 };
 
 use super::measure::Figures;
-use crate::scenario::{Comparison, Expect, Invariant, Limit, Metric, Quantile, Sometimes};
+use crate::scenario::{
+    Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
+};
 
 /// The verdict of one run, with its reasons. What must happen *sometimes* is judged over all seeds, not here.
 pub fn verdict(
@@ -110,6 +112,22 @@ pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &Figures)
         ThresholdResult { name: threshold.metric.name().into(), limit: threshold.text.clone(), measured, held }
     };
     expect.thresholds.iter().map(judge).collect()
+}
+
+/// The threshold `standstill.max`, if the scenario sets it. `standstills` is `None` if they were not measured.
+pub(super) fn standstill(scenario: &Scenario, standstills: Option<&[Standstill]>) -> Option<ThresholdResult> {
+    let (text, comparison, limit) = scenario.standstill_limit()?;
+    let worst = standstills.and_then(|all| all.iter().max_by_key(|one| (!one.went_on, one.lasted_ns())));
+    let amount = worst.map_or(0, Standstill::lasted_ns);
+    let length = Duration::from_nanos(amount);
+    let measured = standstills.map(|_| match worst {
+        None => "0s".to_owned(),
+        Some(Standstill { client, went_on: true, .. }) => format!("{length:.1?} (client {client})"),
+        Some(Standstill { client, .. }) => format!("unbounded (client {client} had not resumed after {length:.1?})"),
+    });
+    let is_within = measured.clone().is_some_and(|text| Measured { amount, text }.keeps_to(comparison, limit));
+    let held = is_within && worst.is_none_or(|worst| worst.went_on);
+    Some(ThresholdResult { name: STANDSTILL_MAX.to_owned(), limit: text, measured, held })
 }
 
 /// What a run measured, as limits are held against it.

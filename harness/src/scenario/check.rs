@@ -13,6 +13,7 @@ use super::{
     Expect, Getters, Invariant, Metric, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Repro, Run,
     SECTOR, SPARES_MAX, Scenario, Seeds, Sometimes, Spread, Target, Threshold,
     file::{ConsumersTable, ExpectTable, File, GettersTable, PublishersTable, QueueTable, ReproTable, RunTable},
+    findings::{LIKE_STANDSTILL, STANDSTILL_MAX},
     problem::{Problem, Problems},
     required, schema, shape,
     steps::Steps,
@@ -26,6 +27,8 @@ use crate::workload::body::BODY_BYTES_MIN;
 const BODY_MIN: u64 = BODY_BYTES_MIN as u64;
 /// The largest body, in bytes.
 const BODY_MAX: u64 = 16 * 1024 * 1024;
+
+pub(super) const NO_CLIENTS: &str = "the scenario has no clients";
 
 const EXAMPLE: &str = "the least there is:\n\
     version = 1\n\
@@ -371,7 +374,7 @@ impl Checker<'_> {
             let help = "add `[[publishers]]` with `name = \"pub\"`, `queue`, `rate = 100`; only `ferret live SCENARIO -- \
                         COMMAND` needs none";
             let label = "nobody publishes or consumes";
-            self.problems.add(&(0..0), "the scenario has no clients", label, Some(help.to_owned()));
+            self.problems.add(&(0..0), NO_CLIENTS, label, Some(help.to_owned()));
         }
         names
     }
@@ -404,8 +407,10 @@ impl Checker<'_> {
     fn thresholds(&mut self, table: &ExpectTable) -> Vec<Threshold> {
         let mut thresholds = Vec::new();
         for (name, at) in &table.thresholds {
-            let Some(metric) = Metric::from_name(name) else { continue };
+            let is_standstill = name == STANDSTILL_MAX;
+            let Some(metric) = Metric::from_name(name).or(is_standstill.then_some(LIKE_STANDSTILL)) else { continue };
             match text::limit(metric, &at.value) {
+                Ok(_) if is_standstill => {}
                 Ok((comparison, limit)) => {
                     thresholds.push(Threshold { metric, comparison, limit, text: at.value.trim().to_owned() });
                 }

@@ -11,6 +11,7 @@ use serde::Deserialize;
 
 use super::{
     Metric,
+    findings::{self, STANDSTILL_MAX},
     step_table::StepTable,
     subscribers::SubscribersTable,
     values::{At, DurationRangeText, DurationText, Field, Name, SizeRangeText, SizeText, TargetText, names},
@@ -505,6 +506,9 @@ pub(super) struct ExpectTable {
     /// Limits by metric, such as `"confirm.p99" = "< 400ms"`.
     #[schemars(schema_with = "thresholds_schema")]
     pub(super) thresholds: BTreeMap<String, At<String>>,
+    /// Turns a finding into a warning, or a warning into a failure: `{ app-poison = "warn", app-drops = "fail" }`.
+    #[schemars(schema_with = "findings::schema")]
+    findings: BTreeMap<String, At<String>>,
     /// How many faults must have had an effect, at least, whatever may miss. Default 0.
     #[schemars(range(min = 0))]
     pub(super) effective_faults: Field<u64>,
@@ -514,7 +518,8 @@ fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {
     let limit = |metric: Metric| {
         (metric.name().to_owned(), serde_json::json!({ "type": "string", "examples": [metric.example()] }))
     };
-    let properties: serde_json::Map<String, serde_json::Value> = Metric::ALL.into_iter().map(limit).collect();
+    let mut properties: serde_json::Map<String, serde_json::Value> = Metric::ALL.into_iter().map(limit).collect();
+    properties.insert(STANDSTILL_MAX.to_owned(), serde_json::json!({ "type": "string", "examples": ["< 5s"] }));
     json_schema!({
         "type": "object",
         "description": "Limits by metric, such as `\"confirm.p99\" = \"< 400ms\"`.",

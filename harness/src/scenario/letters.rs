@@ -78,9 +78,7 @@ impl Checker<'_> {
 impl Scenario {
     /// What queues give up and nobody gets, although they say where to: a sentence for each such queue.
     pub fn lost_letters(&self) -> Vec<String> {
-        let named = |name: &String| self.exchanges.iter().position(|exchange| exchange.name == *name);
-        let exchanges: Vec<Option<usize>> =
-            self.queues.iter().map(|queue| queue.rules.letter_exchange.as_ref().and_then(named)).collect();
+        let exchanges = self.letter_exchanges();
         let arriving = if exchanges.iter().any(Option::is_some) { self.arriving(&exchanges) } else { Vec::new() };
         let ways = arriving.iter().zip(&exchanges).enumerate();
         let lost = ways.filter_map(|(queue, (arriving, exchange))| {
@@ -90,6 +88,21 @@ impl Scenario {
             Some(format!("what `{queue}` gives up is lost: `{exchange}` leads nothing with the key `{key}` to a queue"))
         });
         lost.collect()
+    }
+
+    /// Whether the dead-letter exchange of `queue` routes every dead letter, and only to queues without limits.
+    pub(super) fn fans_out_letters_safely(&self, queue: usize) -> bool {
+        let exchanges = self.letter_exchanges();
+        exchanges[queue].is_some_and(|exchange| {
+            let (to, lost) = self.reached(queue, exchange, &self.arriving(&exchanges)[queue]);
+            lost.is_none() && to.iter().all(|to| !self.queues[to.0 as usize].rules.drop_unseen())
+        })
+    }
+
+    /// The dead-letter exchange of each queue.
+    fn letter_exchanges(&self) -> Vec<Option<usize>> {
+        let named = |name: &String| self.exchanges.iter().position(|exchange| exchange.name == *name);
+        self.queues.iter().map(|queue| queue.rules.letter_exchange.as_ref().and_then(named)).collect()
     }
 
     /// Where an exchange takes the dead letters of a queue, and the key of some that it takes nowhere.

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt::Write, time::Duration};
 
 use super::{
     AckMode, BACKLOG, BOUNDLESS, Binding, CONSUMER_TIMEOUT, ClientKind, ExchangeKind, Placement, Publishers, QueueKind,
-    SECTOR, Scenario, Spread, Take, Way, repro::TEXT_HASH,
+    SECTOR, Scenario, Spread, Take, Way, findings::STANDSTILL_MAX, repro::TEXT_HASH,
 };
 
 impl Scenario {
@@ -344,10 +344,14 @@ impl Scenario {
         if !expect.sometimes.is_empty() {
             line(out, "sometimes", list(&expect.sometimes.iter().map(|what| what.name()).collect::<Vec<_>>()));
         }
-        if !expect.thresholds.is_empty() {
-            let limit = |one: &super::Threshold| format!("{} = {}", quoted(one.metric.name()), quoted(&one.text));
-            let limits: Vec<String> = expect.thresholds.iter().map(limit).collect();
-            line(out, "thresholds", format!("{{ {} }}", limits.join(", ")));
+        let limits = expect.thresholds.iter().map(|one| (one.metric.name(), one.text.clone()));
+        let limits = limits.chain(self.standstill_limit().map(|(text, ..)| (STANDSTILL_MAX, text)));
+        let limits: Vec<String> = limits.map(|(name, text)| format!("{} = {}", quoted(name), quoted(&text))).collect();
+        let findings = self.severities().iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
+        for (key, entries) in [("thresholds", limits), ("findings", findings)] {
+            if !entries.is_empty() {
+                line(out, key, format!("{{ {} }}", entries.join(", ")));
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use ferret_reports::{RunRecord, Verdict};
 use serde::Serialize;
 use warren::platform::Sabotage;
 
-use crate::scenario::Scenario;
+use crate::scenario::{Scenario, findings::is_finding};
 
 /// The catcher of a bug that lets two runs of one seed differ: a second run.
 pub const DETERMINISM: &str = "determinism";
@@ -142,7 +142,7 @@ impl Hunted {
 
 /// What a run's record tells against the broker.
 pub fn catch(record: &RunRecord) -> Option<Catch> {
-    let violated: Vec<_> = record.violated().collect();
+    let violated: Vec<_> = record.violated().filter(|result| !is_finding(&result.name)).collect();
     let replay = record.replay.clone();
     let reason = || record.reasons.first().cloned().unwrap_or_default();
     if record.verdict == Verdict::NotDeterministic {

@@ -38,6 +38,7 @@ mod swarm;
 mod sweep;
 mod tell;
 mod triggers;
+mod warnings;
 mod watchdog;
 mod words;
 mod workspace;

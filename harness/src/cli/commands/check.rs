@@ -3,6 +3,7 @@
 use std::{io, path::PathBuf};
 
 use clap::Args;
+use ferret_reports::Verdict;
 
 use crate::{
     cli::{
@@ -14,9 +15,13 @@ use crate::{
             refusal::refuse,
             shown::Shown,
             streams::{MessageFormat, Streams},
+            style::wrapped,
         },
     },
-    gate, visible,
+    gate,
+    run::quoted,
+    scenario::{Scenario, findings::Severity},
+    visible,
 };
 
 const EXAMPLES: &str = "\
@@ -25,7 +30,9 @@ Examples:
   ferret check scenarios          every .toml file below the folder
 
 Each mistake is shown with its line and how to fix it, up to 20 of a file.
-Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all.";
+Settings that can lose messages, such as classic queues and automatic acks, get a warning.
+Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all;
+100 every run would fail, by a finding that `[expect] findings` sets to \"fail\".";
 
 /// Check scenario files, and policies of gates, without running them
 #[derive(Debug, Args)]
@@ -52,24 +59,53 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
     if paths.is_empty() {
         return Ok(if valid { exit::PASS } else { exit::INVALID_SCENARIO });
     }
-    let selection = Selection::read(&paths);
+    let selection = Selection::read_for_any_clients(&paths);
     if selection.is_empty() {
         return refuse(NOTHING_FOUND, exit::NOTHING_SELECTED, MessageFormat::Human, streams);
     }
+    let mut code = exit::PASS;
     for scenario in &selection.scenarios {
+        let (risks, fails) = risks(scenario, streams.out_style.width);
+        if fails {
+            code = Verdict::Violated.exit_code();
+        }
         let steps = counted(scenario.steps.len() as u64, "step");
         let nodes = counted(scenario.cluster.nodes, "node");
         writeln!(
             streams.out,
             "{}  {}  {nodes}, {steps}, {:?}",
-            streams.out_style.good("ok"),
+            if fails { streams.out_style.bad("fails") } else { streams.out_style.good("ok") },
             scenario.path,
             scenario.run.duration
         )?;
+        if scenario.needs_application() {
+            writeln!(
+                streams.out,
+                "    note: it needs an application: ferret live {} -- COMMAND",
+                quoted(&scenario.path)
+            )?;
+        }
+        write!(streams.out, "{risks}")?;
         for lost in scenario.lost_letters() {
             writeln!(streams.out, "    note: {}", visible::line(&lost))?;
         }
     }
     report_invalid(&selection, streams)?;
-    Ok(if valid && selection.is_valid() { exit::PASS } else { exit::INVALID_SCENARIO })
+    Ok(if valid && selection.is_valid() { code } else { exit::INVALID_SCENARIO })
+}
+
+/// A paragraph for each setting that can lose messages, and whether one of them fails every run.
+fn risks(scenario: &Scenario, width: usize) -> (String, bool) {
+    let severities = scenario.severities();
+    let (mut text, mut any_fails) = (String::new(), false);
+    for risk in scenario.risks() {
+        let is_strict = severities.get(risk.finding) == Some(&Severity::Fail);
+        let fails = is_strict && risk.is_certain;
+        any_fails |= fails;
+        let outlook = if is_strict && !fails { " A run in which this happens fails." } else { "" };
+        let line = format!("{}: {}{outlook}", risk.finding, visible::line(&risk.explanation));
+        text += &wrapped(if fails { "    failure: " } else { "    warning: " }, &line, width);
+        text.push('\n');
+    }
+    (text, any_fails)
 }

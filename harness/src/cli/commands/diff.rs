@@ -148,7 +148,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     row("verdict", verdict_name(first.verdict), verdict_name(second.verdict));
     let verdict_of = |record: &RunRecord, name: &str| {
         let result = record.invariants.iter().find(|result| result.name == name);
-        result.map_or("-", |result| result.verdict.word()).to_owned()
+        result.map_or("-", |result| result.word()).to_owned()
     };
     for name in names(first, second, |record| &record.invariants, |result| &result.name) {
         row(name, verdict_of(first, name), verdict_of(second, name));

@@ -328,6 +328,10 @@ fn tell(args: &GateArgs, record: &GateRecord, swept: &Swept, streams: &mut Strea
     match args.message_format {
         MessageFormat::Json => writeln!(streams.out, "{}", json!({ "gate": record })),
         MessageFormat::Human => {
+            // Runs that this command made have printed their warnings already.
+            if args.from.is_some() {
+                write!(streams.out, "{}", outcome::warnings(&swept.records, true, streams.out_style))?;
+            }
             write!(streams.out, "\n{}", table(record, streams.out_style))?;
             writeln!(streams.out, "results: {}", record.results_hash)
         }

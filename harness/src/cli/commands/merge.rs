@@ -123,6 +123,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
         writeln!(streams.out, "{}", outcome::run_line(record, 0, style))?;
         write!(streams.out, "{}", outcome::failure(record, style))?;
     }
+    write!(streams.out, "{}", outcome::warnings(&records, true, style))?;
     writeln!(streams.out, "{} parts: {}", parts.len(), outcome::summary(&records, records.len(), 0, style))?;
     writeln!(streams.out, "results: {}", record.results_hash)?;
     artifacts.conclude(verdict.exit_code(), MessageFormat::Human, streams)

@@ -162,6 +162,7 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
     let again = goal.is_shown_by(record);
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
+    write!(streams.out, "{}", outcome::warnings([record], false, style))?;
     let name = &repro.violates;
     let mut since = Vec::new();
     if edited {

@@ -234,6 +234,7 @@ impl Search<'_> {
         match (shown.first(), record.verdict) {
             (Some(other), _) => format!("{wanted}, but {0} is: shrink it with --invariant {0}", other.name()),
             (None, Verdict::Pass) => format!("{wanted}, there is nothing to shrink"),
+            (None, Verdict::Violated) if self.goal.is_none() => beyond_shrinking(Verdict::Violated),
             (None, verdict) => format!("{wanted}; {}", beyond_shrinking(verdict)),
         }
     }
@@ -266,6 +267,10 @@ impl Search<'_> {
 
 /// What is told of a run that fails, and not by what can be kept while the rest is taken away.
 pub(crate) fn beyond_shrinking(verdict: Verdict) -> String {
+    if verdict == Verdict::Violated {
+        return "it fails by a finding about its clients, and only violated invariants and panics are shrunk"
+            .to_owned();
+    }
     format!("it ends with \"{}\", and only violations and panics are shrunk", verdict_name(verdict))
 }
 

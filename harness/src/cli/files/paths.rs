@@ -32,7 +32,12 @@ pub(crate) struct Selection {
 
 impl Selection {
     pub(crate) fn read(paths: &[PathBuf]) -> Self {
-        Self::read_with(paths, Scenario::parse)
+        Self::read_with(paths, Scenario::parse_for_builtin_clients)
+    }
+
+    /// Accepts scenarios for built-in clients and scenarios that need an application.
+    pub(crate) fn read_for_any_clients(paths: &[PathBuf]) -> Self {
+        Self::read_with(paths, Scenario::parse_for_any_clients)
     }
 
     /// Those on which an application runs, in the place of their clients.

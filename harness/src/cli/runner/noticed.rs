@@ -1,9 +1,12 @@
 //! Whether a bug that the command line planted was noticed: a call in which nothing tells of it has tested nothing.
 
-use ferret_reports::{InvariantVerdict, RunRecord, Verdict};
+use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
 
-use crate::cli::files::artifacts::{self, Artifacts};
+use crate::{
+    cli::files::artifacts::{self, Artifacts},
+    scenario::findings::is_finding,
+};
 
 /// `--sabotage matching`: each scenario's own bug.
 pub(crate) const MATCHING: &str = "matching";
@@ -78,7 +81,7 @@ impl MustTell {
 
 /// Whether a run with a planted bug shows something of it. What asserts or wavers has noticed it, too.
 pub(crate) fn tells(record: &RunRecord) -> bool {
-    record.invariants.iter().any(|result| result.verdict == InvariantVerdict::Violated)
+    record.violated().any(|result| !is_finding(&result.name))
         || matches!(record.verdict, Verdict::Internal | Verdict::NotDeterministic)
 }
 

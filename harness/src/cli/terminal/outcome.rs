@@ -5,9 +5,12 @@ use std::{
     fmt::Write,
 };
 
-use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict, grouped, remarks};
+use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, ScenarioWarning, Verdict, grouped, remarks};
 
-use crate::cli::terminal::style::{Style, wrapped};
+use crate::{
+    cli::terminal::style::{Style, wrapped},
+    visible,
+};
 
 /// The one line of a run: verdict, scenario, seed, trace, time, messages. The next line says what is no violation and
 /// still worth knowing, such as clients that believed to hold a lock at the same time.
@@ -26,7 +29,7 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
             record.scenario.name,
             record.seed,
             record.wall_seconds,
-            messages(record.messages.published),
+            messages(record.messages.published, record.messages.unknown),
         );
     }
     format!(
@@ -37,7 +40,7 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
         record.virtual_seconds,
         record.wall_seconds,
         ratio(record.virtual_seconds, record.wall_seconds),
-        messages(record.messages.published),
+        messages(record.messages.published, record.messages.unknown),
     )
 }
 
@@ -60,21 +63,22 @@ pub(crate) fn failure(record: &RunRecord, style: Style) -> String {
         } else if told.len() > 1 && !result.witness.is_empty() {
             let _ = writeln!(text, "  the witness of {}:", result.name);
         }
-        for event in &result.witness {
-            let line = format!("    {:>10.6} s  {:<8}  {}", event.at_ns as f64 / 1e9, event.who, event.what);
-            let _ = writeln!(text, "{}", style.faint(&line));
-        }
+        text += &witness(result, style);
     }
     let _ = writeln!(text, "  {}: {}", record.replay_label().to_lowercase(), record.replay);
     text
 }
 
 /// Each invariant's verdict over all seeds of one scenario, the worst of each, grouped by verdict. Of those that hold,
-/// only their number is given, unless the user asks for the whole list.
+/// only their number is given, unless the user asks for the whole list. The warnings follow.
 pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) -> String {
     let mut worst: BTreeMap<&str, (u8, &InvariantResult, u64)> = BTreeMap::new();
     let mut order = Vec::new();
+    let warned: BTreeSet<&String> = records.iter().flat_map(|record| record.warnings()).map(|it| &it.name).collect();
     for result in records.iter().flat_map(|record| &record.invariants) {
+        if result.verdict == InvariantVerdict::Holds && warned.contains(&result.name) {
+            continue;
+        }
         let weight = weight(result);
         let entry = worst.entry(&result.name).or_insert_with(|| {
             order.push(result.name.as_str());
@@ -117,7 +121,27 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
             }
         }
     }
-    text += &chaos(records, style);
+    text + &chaos(records, style) + &warnings(records.iter().copied(), false, style)
+}
+
+/// Each warning with its explanation, once for each scenario. `named` adds the name of the scenario.
+pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, named: bool, style: Style) -> String {
+    let mut text = String::new();
+    for warning in ScenarioWarning::all(records) {
+        let scenario = if named { format!("{}: ", warning.run.scenario.name) } else { String::new() };
+        let line = format!("{scenario}{}: {}", warning.title(), warning.result.warning_text());
+        let _ = writeln!(text, "{}", style.doubtful(&wrapped("  warning ", &visible::line(&line), style.width)));
+        text += &witness(warning.result, style);
+    }
+    text
+}
+
+fn witness(result: &InvariantResult, style: Style) -> String {
+    let mut text = String::new();
+    for event in &result.witness {
+        let line = format!("    {:>10.6} s  {:<8}  {}", event.at_ns as f64 / 1e9, event.who, event.what);
+        let _ = writeln!(text, "{}", style.faint(&line));
+    }
     text
 }
 
@@ -185,7 +209,7 @@ pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style
         if passed { style.good(&runs) } else { style.bad(&runs) },
         parts.join(", "),
         ratio(simulated, wall),
-        messages(published),
+        messages(published, records.iter().map(|record| record.messages.unknown).sum()),
     )
 }
 
@@ -193,10 +217,29 @@ pub(crate) fn verdict_name(verdict: Verdict) -> String {
     verdict.word().to_lowercase()
 }
 
-fn messages(count: u64) -> String {
-    if count == 1 { "1 message".to_owned() } else { format!("{} messages", grouped(count)) }
+fn messages(count: u64, unknown: u64) -> String {
+    let all = if count == 1 { "1 message".to_owned() } else { format!("{} messages", grouped(count)) };
+    if unknown == 0 { all } else { format!("{all}, {} with unknown outcome", grouped(unknown)) }
 }
 
 fn ratio(simulated: f64, wall: f64) -> String {
     if wall > 0.0 { format!("{:.1}x", simulated / wall) } else { "-".to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::run::some_record;
+
+    #[test]
+    fn unknown_outcomes_are_in_the_line_of_a_run_and_in_the_summary() {
+        let mut simulated = some_record();
+        (simulated.messages.published, simulated.messages.unknown) = (100, 27);
+        let live = RunRecord { broker: Some("Warren".to_owned()), ..simulated.clone() };
+        let records = [simulated, live];
+        for record in &records {
+            assert!(run_line(record, 0, Style::PLAIN).ends_with("100 messages, 27 with unknown outcome"));
+        }
+        assert!(summary(&records, 2, 0, Style::PLAIN).ends_with("200 messages, 54 with unknown outcome"));
+    }
 }

@@ -22,7 +22,7 @@ pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value 
     let happened = record.sometimes.iter().filter(|result| result.count > 0);
     let sometimes: serde_json::Map<String, serde_json::Value> =
         happened.map(|result| (result.name.clone(), json!(result.count))).collect();
-    json!({
+    let mut object = json!({
         "scenario": record.scenario.name,
         "seed": record.seed,
         "trace_hash": record.trace_hash,
@@ -38,5 +38,9 @@ pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value 
         "messages": record.messages,
         "replay": record.replay,
         "report": report,
-    })
+    });
+    for warning in record.warnings() {
+        object["warnings"][&warning.name] = json!(warning.warning_text());
+    }
+    object
 }

@@ -125,8 +125,15 @@ impl Session<'_> {
         history.faults = of_the_run.faults;
         let mut found = findings::findings(&state, ended);
         found.extend(more);
-        let (mut record, history) =
-            run::judged_application(self.scenario, self.seed, history, faults, (OWED, found), stopped);
+        let (mut record, history) = run::judged_application(
+            self.scenario,
+            self.seed,
+            history,
+            faults,
+            (OWED, found),
+            stopped,
+            standstills(&state, ended),
+        );
         let has_lost = |result: &InvariantResult| {
             result.name == Invariant::NoConfirmedLoss.name() && result.verdict == InvariantVerdict::Violated
         };
@@ -138,7 +145,6 @@ impl Session<'_> {
             ));
         }
         record.broker = Some(self.ground.broker.clone());
-        record.timeline.standstills = standstills(&state, ended);
         self.ground.standstills.explain(&mut record, self.ground.zero);
         (record, history)
     }

@@ -1,5 +1,6 @@
 //! From events to a run's figures, in one pass that keeps only what is still under way.
 
+mod discards;
 mod growth;
 mod latency;
 mod service;
@@ -9,7 +10,8 @@ use std::collections::BTreeMap;
 
 use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
 
-use self::{growth::Depths, latency::Latencies, service::Waiting, sometimes::Reached};
+pub(super) use self::discards::{Cause, Discards};
+use self::{discards::DiscardCounter, growth::Depths, latency::Latencies, service::Waiting, sometimes::Reached};
 use super::timeline::{ClientRole, Lanes};
 use crate::{
     history::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId},
@@ -27,6 +29,7 @@ pub(super) struct Figures {
     /// A queue of which no client would notice that it is down.
     pub(super) unwatched: Option<String>,
     pub(super) overview: Overview,
+    pub(super) discards: Discards,
 }
 
 impl Figures {
@@ -56,6 +59,7 @@ pub(super) struct Meter {
     depths: Depths,
     reached: Reached,
     lanes: Lanes,
+    discards: DiscardCounter,
 }
 
 impl Meter {
@@ -73,6 +77,7 @@ impl Meter {
             depths: Depths::new(bucket_ns),
             reached: Reached::default(),
             lanes: Lanes::new(history, roles, bucket_ns),
+            discards: DiscardCounter::new(history),
         }
     }
 
@@ -82,6 +87,7 @@ impl Meter {
         self.waiting.see(event);
         self.reached.see(&event.kind, self.draining);
         self.lanes.see(event);
+        self.discards.see(&event.kind, self.draining);
         match event.kind {
             EventKind::Publish { message, queue, .. } => {
                 self.counts.published += 1;
@@ -133,6 +139,7 @@ impl Meter {
             throughput_min,
             unwatched,
             overview: Overview { service, deliveries, depths },
+            discards: self.discards.finish(),
         }
     }
 }

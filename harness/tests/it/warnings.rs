@@ -1,0 +1,111 @@
+//! Findings about built-in clients, in `ferret run` and `ferret check`.
+
+use std::{fs, process::Command, sync::atomic::AtomicBool};
+
+use ferret::{
+    cli::exit,
+    progress::Progress,
+    run::{RunOptions, run},
+    scenario::Scenario,
+};
+use ferret_reports::{RunRecord, Verdict};
+
+use crate::cli::{Script, ferret};
+
+const HEAD: &str = "version = 1\nname = 's'\nrun = { duration = '2s', liveness = '2s' }\ncluster.nodes = 1\n";
+
+/// Five messages for the queue `q`, with extra keys for `q`, for a second queue `dead`, and for a consumer of `q`.
+fn scenario(queue: &str, dead: &str, consumer: Option<&str>) -> String {
+    let consumer = consumer.map(|keys| format!("[[consumers]]\nname = 'con'\nqueue = 'q'\n{keys}")).unwrap_or_default();
+    format!(
+        "{HEAD}[[queues]]\nname = 'q'\n{queue}\n[[queues]]\nname = 'dead'\n{dead}\n{consumer}\n\
+         [[publishers]]\nname = 'pub'\nqueue = 'q'\nrate = 50\nmessages = 5\n[expect]\ninvariants = []\n"
+    )
+}
+
+fn simulate(text: &str, hold: Option<usize>) -> RunRecord {
+    let (scenario, options) = (Scenario::parse("s.toml", text).unwrap(), RunOptions { hold, ..RunOptions::default() });
+    run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default()).record
+}
+
+#[test]
+fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail() {
+    let (cycle, poison) = ("ttl = '100ms'\ndead-letters = 'q'", Some("poison = 1.0"));
+    let fanout = scenario("", "max-length = 1", Some(""))
+        .replace("rate = 50", "rate = 50\nexchange = 'all'")
+        .replace("[expect]", "[[exchanges]]\nname = 'all'\ntype = 'fanout'\nqueues = ['q', 'dead']\n[expect]");
+    for (text, name, said) in [
+        (scenario("type = 'classic'", "", None), "app-durability", "`q` is a classic queue"),
+        (scenario("", "", Some("ack = 'auto'")), "app-acks", "`con` reads `q` with automatic acks"),
+        (scenario("delivery-limit = 2", "", poison), "app-poison", "5 messages were dropped"),
+        (scenario("delivery-limit = 2\ndead-letters = 'dead'", cycle, poison), "app-poison", "cycle q -> dead -> q"),
+        (scenario("ttl = '100ms'", "", None), "app-drops", "5 expired in `q`"),
+        (scenario("max-length = 2", "", None), "app-drops", "3 exceeded the length limit of `q`"),
+        (scenario("", "", Some("reject = 1.0")), "app-drops", "5 got a reject in `q`"),
+        (fanout, "app-drops", "4 exceeded the length limit of `dead`"),
+    ] {
+        let warned = simulate(&text, None);
+        let [warning] = warned.warnings().collect::<Vec<_>>()[..] else { panic!("not one warning: {text}") };
+        assert_eq!((warned.verdict, warning.name.as_str()), (Verdict::Pass, name), "{:?}", warned.reasons);
+        assert!(warning.warning_text().contains(said), "{warning:?}");
+        // This run forgets events as a long one does.
+        let failed = simulate(&format!("{text}findings.{name} = 'fail'"), Some(20));
+        assert_eq!((failed.verdict, &failed.trace_hash), (Verdict::Violated, &warned.trace_hash), "{text}");
+        assert_eq!(failed.violated().next().unwrap().explanation, warning.explanation);
+        let checked = ferret("check", &[("s.toml", &text)], &[], &Script::default());
+        assert!(checked.code == exit::PASS && checked.out.contains(&format!("warning: {name}")), "{}", checked.out);
+    }
+}
+
+#[test]
+fn messages_that_are_processed_or_kept_are_no_finding() {
+    let strict = "findings = { app-durability = 'fail', app-acks = 'fail', app-poison = 'fail', app-drops = 'fail' }";
+    for text in [
+        scenario("ttl = '1s'", "type = 'classic'", Some("requeue = 1.0")),
+        scenario("type = 'classic'", "", None).replace("rate = 50", "rate = 50\nconfirms = false"),
+        scenario("delivery-limit = 2\ndead-letters = 'dead'", "ttl = '1h'", Some("poison = 1.0")),
+        scenario("ttl = '100ms'\ndead-letters = 'dead'", "max-length = 5", None),
+        scenario("max-length = 2\noverflow = 'reject-publish'\nttl = '1h'", "", None),
+        scenario("dead-letters = 'dead'", "ttl = '100ms'\ndead-letters = 'q'", Some("reject = 0.5")),
+    ] {
+        let record = simulate(&format!("{text}{strict}"), None);
+        assert_eq!(record.verdict, Verdict::Pass, "{text}: {:?}", record.reasons);
+    }
+}
+
+#[test]
+fn a_drop_that_cannot_be_proven_is_undecided_if_it_would_fail_the_run() {
+    let text = scenario("ttl = '100ms'", "", None).replace("rate = 50", "rate = 50\nconfirms = false");
+    assert_eq!(simulate(&text, None).verdict, Verdict::Pass);
+    assert_eq!(simulate(&format!("{text}findings.app-drops = 'fail'"), None).verdict, Verdict::Undecided);
+}
+
+#[test]
+fn the_terminal_shows_a_warning_once_for_all_seeds() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("s.toml"), scenario("type = 'classic'", "", None)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
+    let output = command.args(["run", "s.toml", "--seeds", "1..3"]).current_dir(&folder).output().unwrap();
+    let out = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && out.matches("warning app-durability (seed 1 and").count() == 1, "{out}");
+}
+
+#[test]
+fn check_fails_for_a_finding_that_would_fail_every_run() {
+    let code = |queue| {
+        let text = scenario(queue, "", None) + "findings = { app-durability = 'fail', app-drops = 'fail' }";
+        ferret("check", &[("s.toml", &text)], &[], &Script::default()).code
+    };
+    assert_eq!((code("type = 'classic'"), code("ttl = '1s'")), (Verdict::Violated.exit_code(), exit::PASS));
+}
+
+#[test]
+fn check_accepts_a_scenario_that_needs_an_application_and_run_refuses_it() {
+    let standstill = scenario("", "", None) + "thresholds.'standstill.max' = '< 5s'";
+    for text in [format!("{HEAD}queues = [{{ name = 'q' }}]"), standstill] {
+        let call = |verb| ferret(verb, &[("s.toml", &text)], &[], &Script::default());
+        let checked = call("check");
+        assert!(checked.code == exit::PASS && checked.out.contains("needs an application"), "{}", checked.err);
+        assert_eq!(call("run").code, exit::INVALID_SCENARIO);
+    }
+}
