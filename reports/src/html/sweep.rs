@@ -54,7 +54,8 @@ pub(super) fn matrices(runs: &[LinkedRun<'_>]) -> String {
 const LEGEND: &str = "<ul class=legend><li><svg viewBox=\"0 0 14 14\"><rect class=good x=1 y=1 width=12 height=12 /></svg>holds\
     </li><li><svg viewBox=\"0 0 14 14\"><rect class=bad x=1 y=1 width=12 height=12 /><path class=cross d=\"M4 4l6 6M10 \
     4l-6 6\"/></svg>violated</li><li><svg viewBox=\"0 0 14 14\"><rect class=warn x=1 y=1 width=12 height=12 /><path \
-    class=cross d=\"M4 7h6\"/></svg>warning, undecided or not recoverable</li><li><svg viewBox=\"0 0 14 14\"><rect class=void \
+    class=cross d=\"M4 7h6\"/></svg>warning, undecided or not recoverable</li>\
+    <li><svg viewBox=\"0 0 14 14\"><rect class=void \
     x=4.5 y=4.5 width=5 height=5 /></svg>nothing to check</li></ul>";
 
 /// One column per seed, one row for the verdict and one per invariant.
