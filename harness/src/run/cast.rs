@@ -1,6 +1,11 @@
 //! Who plays beside the broker's nodes: clients and the operator, as machines of the world.
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
 
 use warren::platform::NodeId;
 
@@ -14,7 +19,8 @@ use crate::{
     faults::{ClusterView, Conducts, Operator},
     history::{ClientId, History, QueueRules},
     scenario::{
-        AckMode, Action, CONSUMER_TIMEOUT, ClientKind, Habits, Placement, Request, Scenario, Target, skews_clocks,
+        AckMode, Action, CONSUMER_TIMEOUT, ClientKind, Habits, Placement, QueueKind, Request, Scenario, Target,
+        skews_clocks,
     },
     sim::{MachineId, World},
     workload::{
@@ -166,7 +172,7 @@ pub fn add_clients<V: Venue>(
                 messages: group.messages,
                 body: group.body,
                 properties: group.properties,
-                priority: group.priority,
+                priority: published_priority(scenario, group.priority),
                 channels: group.channels,
                 in_flight: if group.transactions { 1 } else { group.in_flight as usize },
                 retry: group.retry,
@@ -413,4 +419,15 @@ fn members(view: &Rc<RefCell<ClusterView>>, scenario: &Scenario) -> Vec<NodeId> 
 
 fn interval(rate: f64) -> Duration {
     Duration::from_secs_f64(1.0 / rate)
+}
+
+/// A quorum queue without `priorities` lets messages with a priority above 4 overtake others, but the checkers expect
+/// FIFO order from it. If the scenario has such a queue, its priorities are mapped to 0 to 4 in the same order.
+fn published_priority(scenario: &Scenario, priority: u8) -> u8 {
+    const NORMAL_MAX: u8 = 4;
+    if !scenario.queues.iter().any(|queue| queue.kind == QueueKind::Quorum && queue.rules.priorities == 0) {
+        return priority;
+    }
+    let higher: BTreeSet<u8> = scenario.publishers.iter().map(|it| it.priority).filter(|it| *it > priority).collect();
+    priority.min(NORMAL_MAX.saturating_sub(higher.len() as u8))
 }

@@ -66,7 +66,8 @@ fn properties(message: MessageId) -> BasicProperties {
     persistent()
         .with_content_type("text/plain".into())
         .with_content_encoding("utf-8".into())
-        .with_priority((sequence % 10) as u8)
+        // A quorum queue reorders messages with a priority above 4.
+        .with_priority((sequence % 5) as u8)
         .with_correlation_id(format!("{}/{sequence}", publisher.0).into())
         .with_reply_to("replies".into())
         .with_message_id(format!("{sequence}.{attempt}").into())
