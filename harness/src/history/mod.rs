@@ -329,7 +329,8 @@ pub enum EventKind {
         client: ClientId,
         step: temporary::Step,
     },
-    /// The outcome right behind it promises nothing: an application's queue may drop the message by its own rules.
+    /// The publish that follows reached no known queue. In runs of earlier versions it precedes an outcome, and means
+    /// that the queue may drop the message by its own rules.
     Unowed {
         message: MessageId,
     },

@@ -48,6 +48,9 @@ pub fn history(ledger: &Ledger<'_>, nodes: Vec<NodeId>) -> History {
             Seen::Published { index, confirms, .. } => {
                 let publish = &recording.publishes[index];
                 for (queue, message) in copies(index) {
+                    if queue.is_none() {
+                        push(EventKind::Unowed { message });
+                    }
                     let queue = id_of(queue.ok_or_else(|| match &*publish.address.exchange.name {
                         "" => "the default exchange".to_owned(),
                         _ => format!("exchange {}", publish.address.exchange),

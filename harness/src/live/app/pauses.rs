@@ -10,7 +10,10 @@ use std::{
 
 use ferret_reports::Standstill;
 
-use super::recording::{LOST, Recording, Seen};
+use super::{
+    intervals::LAG,
+    recording::{LOST, Recording, Seen},
+};
 use crate::history::{ChannelId, ClientId, EventKind, Nanos, PublishOutcome, QueueId};
 
 /// More than these nobody reads.
@@ -112,6 +115,8 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
     let mut told: Vec<Standstill> = courses
         .into_iter()
         .filter_map(|(client, mut course)| {
+            // A publish that is merely in flight at the end is no standstill.
+            course.since.take_if(|since| course.open > 0 && ended.0 < since.0 + LAG);
             course.ends(ended, None);
             let (from, to, on) = course.longest?;
             let went_on_as = on.filter(|on| *on != client).map(|on| state.clients[on].clone());

@@ -22,6 +22,8 @@ pub(super) struct Waiting {
     /// The first message of each queue during the load, and the queues where somebody waited for an answer.
     asked: BTreeMap<QueueId, MessageId>,
     watched: BTreeSet<QueueId>,
+    /// Publishes that reached no queue. They say nothing about a queue's availability.
+    unrouted: BTreeSet<MessageId>,
     first_publish: Option<Nanos>,
     /// Confirms in each second from then on.
     seconds: Vec<u32>,
@@ -29,6 +31,9 @@ pub(super) struct Waiting {
 
 impl Waiting {
     pub(super) fn answered(&mut self, at: Nanos, message: MessageId, sent: Sent, outcome: PublishOutcome) {
+        if self.unrouted.remove(&message) {
+            return;
+        }
         for watch in &mut self.watches {
             watch.answered(at.0, sent.queue.0, message.publisher.0, sent.at.0, in_report(outcome));
         }
@@ -50,7 +55,8 @@ impl Waiting {
                 self.watches.iter_mut().for_each(|watch| watch.connected(at.0, client.0));
                 self.clients.insert(channel, client.0);
             }
-            EventKind::Publish { message, queue, .. } => {
+            EventKind::Unowed { message } => _ = self.unrouted.insert(message),
+            EventKind::Publish { message, queue, .. } if !self.unrouted.contains(&message) => {
                 self.watches.iter_mut().for_each(|watch| watch.published(at.0, queue.0));
                 self.first_publish.get_or_insert(at);
                 if loading {

@@ -76,8 +76,9 @@ fn slowdown(
         },
     );
     let (from, to) = waits.max_by_key(|(from, to)| to - from)?;
+    let consumed = || deliveries.iter().filter(|delivery| !recording.connection(delivery.channel).is_drain);
     let settled = |from, to| {
-        deliveries.iter().filter(|delivery| delivery.settled.is_some_and(|(at, _)| (from..to).contains(&at))).count()
+        consumed().filter(|delivery| delivery.settled.is_some_and(|(at, _)| (from..to).contains(&at))).count()
     };
     let rate =
         |from: Time, to: Time| settled(from, to) as f64 * SECOND as f64 / to.saturating_sub(from).max(SECOND) as f64;
