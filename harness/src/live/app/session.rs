@@ -159,6 +159,7 @@ fn summary(record: &RunRecord, ledger: &MessageLedger) -> Value {
         "verdict": record.verdict,
         "reasons": record.reasons,
         "violated": violated,
+        "warnings": record.warnings().map(|result| &result.name).collect::<Vec<_>>(),
         "fates": ledger.fates,
         "published": record.messages.published,
         "confirmed": record.messages.confirmed,

@@ -24,7 +24,7 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
         None => String::new(),
     };
     let text = format!("{}\n[timeline]\nsteps = [{before}{}]\n", around.to_toml(), toml::Value::Table(step));
-    let parsed = Scenario::parse("step", &text).map_err(|problems| {
+    let parsed = Scenario::parse_for_application("step", &text).map_err(|problems| {
         let told = problems.iter().map(|problem| match &problem.help {
             Some(help) => format!("{} ({help})", problem.message),
             None => problem.message.clone(),
@@ -45,8 +45,8 @@ mod tests {
 
     fn read_step(json: &str) -> Result<Step, String> {
         let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 3 }\n\
-                    queues = [{ name = \"orders\" }]\npublishers = [{ name = \"p\", queue = \"orders\", rate = 1 }]";
-        let scenario = Scenario::parse("s.toml", text).expect("it is valid");
+                    queues = [{ name = \"orders\" }]";
+        let scenario = Scenario::parse_for_application("s.toml", text).expect("it is valid");
         read(&scenario, &Broker::Warren(Program::new("ferret".into())), json).map(|(_, step)| step)
     }
 

@@ -20,7 +20,9 @@ pub(super) fn about_application(record: &RunRecord, ledger: &MessageLedger, styl
         let rest = if longest.went_on { "" } else { " until the end" };
         tell(&format!("longest standstill of a client: {lasted} ({}, from {from:.1} s{rest})", longest.client));
     }
-    let held = |result: &&InvariantResult| result.name == UNCONFIRMED && result.verdict == InvariantVerdict::Holds;
+    let held = |result: &&InvariantResult| {
+        result.name == UNCONFIRMED && result.verdict == InvariantVerdict::Holds && !result.is_warning()
+    };
     if let Some(unconfirmed) = record.invariants.iter().find(held) {
         let published = were(unconfirmed.checked as usize);
         tell(&format!("{published} published without confirms: the publisher would not learn of a loss"));
