@@ -129,9 +129,11 @@ pub fn main<S: Simulate>(
         Err(error) => {
             let (target, style): (&mut dyn Write, Style) =
                 if error.use_stderr() { (streams.err, streams.err_style) } else { (streams.out, streams.out_style) };
-            let text = error.render();
+            let text = if style.colour { error.render().ansi().to_string() } else { error.render().to_string() };
+            // An error quotes the argument, which can be a URL.
+            let text = if error.use_stderr() { crate::live::mask_urls_in(&text) } else { text };
             // Nothing is left to tell it to if the stream is closed.
-            let _ = if style.colour { write!(target, "{}", text.ansi()) } else { write!(target, "{text}") };
+            let _ = write!(target, "{text}");
             return u8::try_from(error.exit_code()).unwrap_or(exit::USAGE);
         }
     };

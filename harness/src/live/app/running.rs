@@ -10,7 +10,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use crate::live::LiveError;
+use crate::live::{LiveError, mask_urls_in};
 
 /// The variable that no other run has the same value of.
 const MARK: &str = "FERRET_URL";
@@ -47,7 +47,8 @@ impl Running {
     /// Without a command, the variables are printed, for whoever wants to use the cluster until the run is stopped.
     pub fn start(command: &[OsString], variables: &[(String, String)]) -> Result<Self, LiveError> {
         let [program, arguments @ ..] = command else {
-            let lines: String = variables.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+            let lines: String =
+                variables.iter().map(|(name, value)| format!("{name}={}\n", mask_urls_in(value))).collect();
             io::stdout().write_all(lines.as_bytes()).map_err(LiveError::io("say where the cluster is"))?;
             return Ok(Self { child: None, status: None, guard: None, mark: String::new() });
         };
