@@ -26,6 +26,9 @@ use crate::{
     workload::policies,
 };
 
+/// Gives a node the default delivery limit of `warren serve`. Older builds would refuse a flag.
+const DELIVERY_LIMIT: &str = "FERRET_NODE_DELIVERY_LIMIT";
+
 /// What a node's process is told.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePlan {
@@ -75,6 +78,7 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
     config.cluster_address = plan.cluster;
     config.clients.consumer_timeout = plan.consumer_timeout.unwrap_or(config.clients.consumer_timeout);
     config.clients.contents_max = plan.memory.unwrap_or(config.clients.contents_max);
+    config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT).ok().and_then(|limit| limit.parse().ok());
     if let Some(file) = plan.definitions {
         let text = std::fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
         config.definitions = Some(Definitions::read(&text)?);
@@ -96,7 +100,7 @@ pub(super) async fn start(
     program: &Path,
     folder: &Path,
     scenario: &Scenario,
-    StartOptions { view, wires, vhost, .. }: StartOptions<'_>,
+    StartOptions { view, wires, vhost, has_app }: StartOptions<'_>,
 ) -> Result<Cluster, LiveError> {
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let mut free = free_ports(2 * nodes.len()).await?.into_iter();
@@ -130,7 +134,8 @@ pub(super) async fn start(
             consumer_timeout: Some(scenario.cluster.consumer_timeout).filter(|timeout| *timeout != CONSUMER_TIMEOUT),
             memory: scenario.cluster.memory,
         };
-        let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables: Vec::new(), data };
+        let variables = Vec::from_iter(has_app.then(|| (DELIVERY_LIMIT, "20".to_owned())));
+        let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables, data };
         cluster.add(node, launch, clients.clone())?;
     }
     for node in nodes {
