@@ -277,7 +277,9 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
             sentences.push(format!("It was where dead letters go at {}", at(settled)));
         }
         (None, Some(_)) => sentences.push("It never arrived where dead letters go".to_owned()),
-        (None, None) if life.deliveries > 0 => sentences.push("No settle of it ever committed".to_owned()),
+        (None, None) if life.deliveries > 0 && ledger.observations().next().is_some() => {
+            sentences.push("No settle of it ever committed".to_owned())
+        }
         _ => {}
     }
     sentences.join(". ") + "."

@@ -47,8 +47,7 @@ impl Running {
     /// Without a command, the variables are printed, for whoever wants to use the cluster until the run is stopped.
     pub fn start(command: &[OsString], variables: &[(String, String)]) -> Result<Self, LiveError> {
         let [program, arguments @ ..] = command else {
-            let lines: String =
-                variables.iter().map(|(name, value)| format!("{name}={}\n", mask_urls_in(value))).collect();
+            let lines: String = variables.iter().map(|(name, value)| format!("{name}={}\n", shown(value))).collect();
             io::stdout().write_all(lines.as_bytes()).map_err(LiveError::io("say where the cluster is"))?;
             return Ok(Self { child: None, status: None, guard: None, mark: String::new() });
         };
@@ -111,6 +110,12 @@ impl Drop for Running {
     fn drop(&mut self) {
         self.end();
     }
+}
+
+/// A variable's value with masked passwords. The default login is no secret, and clients need it.
+fn shown(value: &str) -> String {
+    let is_default = value.matches('@').count() == value.matches("//guest:guest@").count();
+    if is_default { value.to_owned() } else { mask_urls_in(value) }
 }
 
 /// Its standard input ends with this process, however that ends.

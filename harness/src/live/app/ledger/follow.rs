@@ -15,6 +15,7 @@ use crate::{
     },
 };
 
+const POLICY_CHANGED: &str = "changed during the run. Set policies before the run";
 const SUPPLY: &str = "Pass the broker's HTTP API with --api, or its export as `[cluster] definitions`";
 
 /// The deliveries of one copy from one queue.
@@ -233,6 +234,7 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
                     "it is not known whether they were routed to {name}. {SUPPLY}, and create bindings before the run"
                 )
             }
+            _ if rules.policy_changed => format!("the policy of {name} {POLICY_CHANGED}"),
             _ if !rules.known => format!("they are not in {name}, whose TTL and limits are not known. {SUPPLY}"),
             _ if rules.is_limited() && !rules.refuses && self.excuses.shared.contains(&arrival.queue) => {
                 format!("{name} has a length limit and other producers. Connect those through AMQP_URL")
@@ -268,6 +270,7 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
         if !was_seen_later && (self.entries.len(), self.stays.len()) == (position + 1, unmatched) {
             let name = self.evidence.recording.queue(arrival.queue);
             self.entries[position].outcome = match is_route_known {
+                _ if rules.policy_changed => Outcome::Unchecked(format!("the policy of {name} {POLICY_CHANGED}")),
                 true => Outcome::Discarded(why),
                 false => Outcome::Unchecked(format!("the route of the dead letters of {name} is not known. {SUPPLY}")),
             };

@@ -125,6 +125,22 @@ fn the_policy_with_the_highest_priority_applies() {
 }
 
 #[test]
+fn a_policy_that_appeared_during_the_run_excuses_nothing() {
+    let ttl = json!({"policies": [{"vhost": "/", "pattern": "", "definition": {"message-ttl": 10}}]});
+    let run = |before| Script::with_queue(json!({})).define(before).define(ttl.clone()).publish(1).wait(50).fates();
+    assert_eq!([run(ttl.clone()), run(json!({}))], [[Expired], [Unchecked]]);
+}
+
+#[test]
+fn a_limit_in_bytes_counts_bodies() {
+    let run = |bytes: u64| {
+        let mut script = Script::with_queue(json!({"x-max-length-bytes": bytes}));
+        script.repeat(2, |script, _| script.send("", "q", false, "ab").confirm()).drain([1]).fates()
+    };
+    assert_eq!([run(3), run(4)], [[Dropped, Queued], [Lost, Queued]]);
+}
+
+#[test]
 fn a_queue_of_the_same_name_in_another_virtual_host_is_another_queue() {
     let run = |vhost| {
         Script::with_queue(json!({}))

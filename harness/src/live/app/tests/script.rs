@@ -136,8 +136,10 @@ impl Script {
         script
     }
 
+    /// Sets the export from before the run. A second call sets the one from after it.
     pub fn define(&mut self, export: Value) -> &mut Self {
-        self.exports.before = Some(Definitions::read(export, &mut self.recorder.write()));
+        let slot = if self.exports.before.is_none() { &mut self.exports.before } else { &mut self.exports.after };
+        *slot = Some(Definitions::read(export, &mut self.recorder.write()));
         self
     }
 

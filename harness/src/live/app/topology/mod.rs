@@ -167,6 +167,8 @@ pub struct Topology<'a> {
     bindings: Vec<Lifetimes<&'a Table>>,
     /// When the application removed a binding or an exchange.
     unbinds: BTreeSet<Time>,
+    /// An exchange that is not known does not exist.
+    knows_all_exchanges: bool,
     unknown_rules: QueueRules,
     /// The broker's definitions are known, so its policies are.
     pub has_definitions: bool,

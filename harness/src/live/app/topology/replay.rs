@@ -51,6 +51,7 @@ impl<'a> Topology<'a> {
             bindings: Vec::new(),
             unbinds: BTreeSet::new(),
             unknown_rules: QueueRules::default(),
+            knows_all_exchanges: exports.after.is_some() || recording.sees_all_clients,
             has_definitions: exports.before.is_some() || recording.sees_all_clients,
         };
         let usage = vec![Usage::default(); recording.queues.len()];

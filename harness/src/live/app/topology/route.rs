@@ -81,7 +81,7 @@ impl Topology<'_> {
         route: &mut Route,
     ) -> Vec<(Destination, Certainty)> {
         let rules = self.exchange_rules(name, window);
-        if rules.is_none() && self.recording.sees_all_clients {
+        if rules.is_none() && self.knows_all_exchanges {
             return Vec::new();
         }
         let is_plugin = rules.as_ref().is_some_and(|rules| rules.kind.is_none());

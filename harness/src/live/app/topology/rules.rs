@@ -22,6 +22,8 @@ const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 pub struct QueueRules {
     /// The queue's declaration is known. Otherwise any rule may apply.
     pub known: bool,
+    /// Its policy changed at an unknown time during the run. The other fields ignore that policy.
+    pub policy_changed: bool,
     /// `classic`, `quorum` or `stream`.
     pub kind: String,
     pub durable: bool,
@@ -66,8 +68,9 @@ struct Policy {
     vhost: String,
     pattern: Regex,
     applies_to: String,
-    /// Policies of the later export come first, then those with a higher priority.
-    rank: (usize, i64),
+    /// The number of the export that has it.
+    export: usize,
+    priority: i64,
     definition: Value,
 }
 
@@ -75,13 +78,15 @@ struct Policy {
 #[derive(Default)]
 pub struct Policies {
     policies: Vec<Policy>,
+    last_export: usize,
     default_types: BTreeMap<String, String>,
 }
 
 impl Policies {
     pub fn of<'a>(exports: impl Iterator<Item = &'a Value>) -> Self {
         let mut all = Self::default();
-        for (age, export) in exports.enumerate() {
+        for (number, export) in exports.enumerate() {
+            all.last_export = number;
             let of_users = entries(export, "policies").map(|entry| (false, entry, entry));
             let of_operators = entries(export, "parameters").filter(|entry| entry["component"] == "operator_policy");
             let policies = of_users.chain(of_operators.map(|entry| (true, entry, &entry["value"])));
@@ -91,7 +96,8 @@ impl Policies {
                     vhost: entry["vhost"].as_str()?.to_owned(),
                     pattern: compile_pattern(policy["pattern"].as_str()?).ok()?,
                     applies_to: policy["apply-to"].as_str().unwrap_or("all").to_owned(),
-                    rank: (age, policy["priority"].as_i64().unwrap_or(0)),
+                    export: number,
+                    priority: policy["priority"].as_i64().unwrap_or(0),
                     definition: policy["definition"].clone(),
                 })
             }));
@@ -114,7 +120,9 @@ impl Policies {
             Some("stream") => ["queues", "streams"],
             _ => ["queues", "classic_queues"],
         };
-        let [operator, user] = [true, false].map(|operator| self.definition(operator, name, &targets));
+        let [before, after] = [0, self.last_export]
+            .map(|export| [true, false].map(|operator| self.definition(export, operator, name, &targets)));
+        let [operator, user] = if before == after { before } else { [&Value::Null; 2] };
         let values = |key: &str| [argument(key), &operator[key], &user[key]];
         let lowest = |key: &str| values(key).into_iter().filter_map(Value::as_u64).min();
         let text = |key: &str| values(key).into_iter().find_map(Value::as_str);
@@ -122,6 +130,7 @@ impl Policies {
         let has_default_limit = kind != Some("classic") && values("delivery-limit").iter().all(|limit| limit.is_null());
         QueueRules {
             known: true,
+            policy_changed: before != after,
             kind: kind.unwrap_or("classic").to_owned(),
             durable,
             exclusive,
@@ -149,7 +158,7 @@ impl Policies {
             "headers" | "match" => Some(ExchangeKind::Headers),
             _ => None,
         };
-        let by_policy = self.definition(false, name, &["exchanges"])["alternate-exchange"].as_str();
+        let by_policy = self.definition(0, false, name, &["exchanges"])["alternate-exchange"].as_str();
         ExchangeRules {
             kind,
             delays,
@@ -158,16 +167,16 @@ impl Policies {
     }
 
     /// The definition of the one policy that applies, or null.
-    fn definition(&self, operator: bool, name: &Name, targets: &[&str]) -> &Value {
+    fn definition(&self, export: usize, operator: bool, name: &Name, targets: &[&str]) -> &Value {
         let applies = |policy: &&Policy| {
-            (policy.operator, policy.vhost.as_str()) == (operator, &*name.vhost)
+            (policy.export, policy.operator, policy.vhost.as_str()) == (export, operator, &*name.vhost)
                 && (policy.applies_to == "all" || targets.contains(&policy.applies_to.as_str()))
                 && policy.pattern.is_match(&*name.name).unwrap_or(false)
         };
         self.policies
             .iter()
             .filter(applies)
-            .max_by_key(|policy| policy.rank)
+            .max_by_key(|policy| policy.priority)
             .map_or(&Value::Null, |policy| &policy.definition)
     }
 }
