@@ -90,7 +90,8 @@ impl Binding {
 
     fn takes(&self, kind: ExchangeKind, queues: &[Queue], key: &str, headers: &BTreeMap<String, String>) -> bool {
         let hits = self.wanted.headers.iter().map(|(name, value)| headers.get(name) == Some(value));
-        binding_matches(kind, &self.key(kind, queues), key, self.any, hits)
+        let pattern = if kind == ExchangeKind::Headers { String::new() } else { self.key(kind, queues) };
+        binding_matches(kind, &pattern, key, self.any, hits)
     }
 }
 

@@ -45,8 +45,8 @@ mod tests {
 
     fn read_step(json: &str) -> Result<Step, String> {
         let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 3 }\n\
-                    queues = [{ name = \"orders\" }]";
-        let scenario = Scenario::parse_for_application("s.toml", text).expect("it is valid");
+                    queues = [{ name = \"orders\" }]\npublishers = [{ name = \"p\", queue = \"orders\", rate = 1 }]";
+        let scenario = Scenario::parse("s.toml", text).expect("it is valid");
         read(&scenario, &Broker::Warren(Program::new("ferret".into())), json).map(|(_, step)| step)
     }
 
@@ -57,6 +57,15 @@ mod tests {
         assert!(read_step(r#"{"partition": {"isolate": "n2"}}"#).is_ok());
         let restart = read_step(r#"{"restart": {"node": "n2"}}"#).expect("a node may be down");
         assert!(matches!(restart.action, Action::Restart { .. }));
+    }
+
+    #[test]
+    fn a_scenario_without_clients_accepts_steps() {
+        let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 3 }\n\
+                    queues = [{ name = \"orders\" }]";
+        let scenario = Scenario::parse_for_application("s.toml", text).expect("it is valid");
+        let step = read(&scenario, &Broker::Warren(Program::new("ferret".into())), r#"{"kill": {"node": "n1"}}"#);
+        assert_eq!(step.err(), None);
     }
 
     #[test]
