@@ -47,7 +47,8 @@ def priorities_of_a_backlog(channel):
 
 
 def deliveries_of_a_poison_message(channel):
-    channel.queue_declare("poison", durable=True, arguments=QUORUM)
+    """Warren applies the default limit only with a dead-letter exchange."""
+    channel.queue_declare("poison", durable=True, arguments=QUORUM | {"x-dead-letter-exchange": "amq.direct"})
     channel.basic_publish("", "poison", b"")
     count = 0
     while count < 30 and (method := channel.basic_get("poison")[0]):
