@@ -44,7 +44,8 @@ fn the_program_brings_all_scenarios_of_the_tree_and_a_run_of_one_has_the_trees_t
     let (ended, all, err) = installed.ferret(&["check", "builtin:"]);
     assert_eq!(ended, code(exit::PASS), "{err}");
     let tree = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    assert_eq!(all.lines().count(), scenarios_in(&tree), "build the program anew: {all}");
+    let valid = all.lines().filter(|line| line.starts_with("ok "));
+    assert_eq!(valid.count(), scenarios_in(&tree), "build the program anew: {all}");
     let file = "smoke/lapin-leader-change.toml";
     let (own, trees) = (format!("builtin:{file}"), tree.join(file));
     let traces = [&*own, &*trees.to_string_lossy()].map(|path| {
