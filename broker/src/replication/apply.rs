@@ -43,7 +43,18 @@ impl<P: Platform, H: Host> Driver<P, H> {
         Ok(())
     }
 
-    pub(super) fn apply(&mut self, id: GroupId, entries: &[Entry]) -> Result<(), DriverError> {
+    /// Applies committed entries. A snapshot ends a page, so a large queue takes it exactly at the entry where it is
+    /// due. Otherwise replicas would fill their pages differently, and a follower would have to fetch them all again.
+    pub(super) fn apply(&mut self, id: GroupId, mut entries: &[Entry]) -> Result<(), DriverError> {
+        while let Some(due) = self.groups[&id].paged_snapshot_within(entries, &self.config.compaction) {
+            self.apply_entries(id, &entries[..due])?;
+            self.compact(id);
+            entries = &entries[due..];
+        }
+        self.apply_entries(id, entries)
+    }
+
+    fn apply_entries(&mut self, id: GroupId, entries: &[Entry]) -> Result<(), DriverError> {
         let Some(last) = entries.last() else { return Ok(()) };
         let leads = self.groups.get(&id).is_some_and(Group::leads);
         for entry in entries {

@@ -66,7 +66,7 @@ pub(crate) struct Group {
 }
 
 /// What was applied since the last snapshot.
-#[derive(Default)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Weight {
     entries: u64,
     bytes: u64,
@@ -75,6 +75,12 @@ struct Weight {
 }
 
 impl Weight {
+    fn is_heavy(self, compaction: &Compaction) -> bool {
+        let Self { entries, bytes, snapshot_bytes, snapshot_pages } = self;
+        let bytes_max = compaction.bytes.max(snapshot_pages * LOG_BYTES_PER_PAGE);
+        (entries >= compaction.entries || bytes >= bytes_max) && bytes >= snapshot_bytes / 2
+    }
+
     fn behind(snapshot: &[u8]) -> Self {
         Self { snapshot_bytes: snapshot.len() as u64, snapshot_pages: count_named(snapshot), ..Self::default() }
     }
@@ -181,9 +187,20 @@ impl Group {
     /// many bytes of log, so that snapshots never cost more than a constant factor of the log itself. The same holds
     /// for the pages that it names.
     pub(crate) fn is_heavy(&self, compaction: &Compaction) -> bool {
-        let Weight { entries, bytes, snapshot_bytes, snapshot_pages } = self.weight;
-        let bytes_max = compaction.bytes.max(snapshot_pages * LOG_BYTES_PER_PAGE);
-        (entries >= compaction.entries || bytes >= bytes_max) && bytes >= snapshot_bytes / 2
+        self.weight.is_heavy(compaction)
+    }
+
+    /// The number of `entries` after which a snapshot with pages is due, if further entries follow.
+    pub(crate) fn paged_snapshot_within(&self, entries: &[Entry], compaction: &Compaction) -> Option<usize> {
+        // A smaller log cannot have started a backlog on disk.
+        const PAGED_LOG_BYTES: u64 = 2 << 20;
+        let mut weight = self.weight;
+        let due = entries.split_last()?.1.iter().position(|entry| {
+            weight.entries += 1;
+            weight.bytes += entry.data.len() as u64;
+            weight.is_heavy(compaction) && (weight.snapshot_pages > 0 || weight.bytes >= PAGED_LOG_BYTES)
+        });
+        due.map(|position| position + 1)
     }
 
     /// Whether anything was applied since the last snapshot.
