@@ -370,7 +370,11 @@ fn a_broken_disk_ends_its_node_and_a_full_one_refuses_writes() {
     let output = live(folder.path(), &broken, &[]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", told(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
-    assert_eq!(record.matches("failed 1 disk operation").count(), 2, "{record}");
+    let RunRecord { faults, timeline, .. } = serde_json::from_str(&record).expect("a record");
+    assert_eq!(faults[0].effect, "failed 1 disk operation");
+    // A write of the optional file `peers` can fail before the log write that ends the node.
+    assert!(faults[1].effect.starts_with("failed "), "{record}");
+    assert!(["n1", "n2"].iter().all(|node| timeline.down.iter().any(|span| span.node == *node)), "{record}");
 }
 
 #[test]
