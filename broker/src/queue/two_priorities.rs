@@ -2,7 +2,7 @@
 //!
 //! Two of three turns go to a high message. The third goes to the oldest message, so normal ones do not starve.
 //! Requeued messages come before all others. The turn follows from the number of messages that have left the line, so
-//! it needs no state of its own.
+//! it needs no extra state.
 
 use super::{MessageNumber, QueueState};
 use crate::routing::QueueSpec;

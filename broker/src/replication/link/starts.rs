@@ -27,7 +27,7 @@ const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 /// More than the positions of any cluster take.
 const FILE_BYTES_MAX: usize = 1 << 16;
 
-/// A node remembers this many of its own runs.
+/// The number of this node's runs that are stored.
 const RUNS_MAX: usize = 64;
 
 /// One process of a node, and how far it has synced its log.

@@ -25,7 +25,7 @@ pub(super) struct StalledChannel {
 }
 
 impl StalledChannel {
-    /// Records outcomes in a task of its own, until all have arrived, the channel closes or the final drain begins.
+    /// Records outcomes in a separate task, until all have arrived, the channel closes or the final drain begins.
     pub(super) fn watch<P: Platform>(self, platform: &P, mut link: Link) {
         let Self { mut outstanding, channel, reason } = self;
         let (clock, floor) = (platform.clone(), Rc::clone(&outstanding.floor));

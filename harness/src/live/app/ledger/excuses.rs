@@ -152,7 +152,8 @@ impl Contents {
             |position: usize| Some(stays[position].0.publish.channel).filter(|_| !stays[position].1.is_dead_letter);
         let mut contents = Self { pushed_out: BTreeMap::new(), overfull: Vec::new() };
         let (mut present, mut present_bytes) = (BTreeSet::new(), 0);
-        // Stays from `concurrent` on can have entered after the current one. Those from `run` on share its channel.
+        // `concurrent` is the first stay that can have entered after the current one.
+        // `run` is the first of the consecutive stays from the current channel.
         let (mut concurrent, mut run) = (0, 0);
         for (position, (account, entry)) in stays.iter().enumerate() {
             let (now, rules) = (entry.entered.0, evidence.topology.rules(queue, entry.entered.1));

@@ -54,7 +54,7 @@ pub struct Entry {
     pub entered: Window,
     /// The number of deliveries to the application.
     pub deliveries: usize,
-    /// When a client settled it for good, or `NEVER`.
+    /// When a client acked or rejected it, or `NEVER`.
     pub settled: Time,
     pub outcome: Outcome,
 }
