@@ -34,8 +34,6 @@ pub struct Recorder {
 pub struct Recording {
     /// Ferret started the cluster, so every client goes through the proxy.
     pub sees_all_clients: bool,
-    /// The broker runs on Erlang.
-    pub is_rabbitmq: bool,
     /// The events in order, for the history.
     pub seen: Vec<(Nanos, Seen)>,
     /// A unique name for each connection, by [`ClientId`].

@@ -213,12 +213,8 @@ impl Tracker {
     }
 
     fn broker_method(&mut self, now: Time, number: u16, method: AMQPClass) {
-        use connection::AMQPMethod::{Blocked, Close, OpenOk, Start, Unblocked};
+        use connection::AMQPMethod::{Blocked, Close, OpenOk, Unblocked};
         match method {
-            AMQPClass::Connection(Start(start)) => {
-                let platform = message::table(&start.server_properties).remove("platform").unwrap_or_default();
-                self.recorder.write().is_rabbitmq = platform.as_str().is_some_and(|name| name.starts_with("Erlang"));
-            }
             AMQPClass::Connection(OpenOk(_)) => {
                 let (name, login, is_drain) = (self.name.take(), std::mem::take(&mut self.login), self.is_drain());
                 let connection =

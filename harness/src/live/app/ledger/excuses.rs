@@ -13,8 +13,6 @@ use crate::{
 
 /// Brokers round times to milliseconds, and their clocks differ slightly from the proxy's.
 const CLOCK_TOLERANCE: Time = 20 * MILLISECOND;
-/// RabbitMQ's quorum queues may count properties and the mark towards a limit in bytes.
-const MARK_BYTES: u64 = 48;
 
 /// A copy of a message that was not settled and was not found.
 pub struct Missing {
@@ -139,11 +137,7 @@ struct Contents {
 impl Contents {
     fn of(evidence: &Evidence<'_>, queue: QueueId, mut stays: Vec<(&Account<'_>, &Entry)>) -> Self {
         stays.sort_by_key(|(_, entry)| entry.entered.0);
-        let counts_properties =
-            evidence.recording.is_rabbitmq && evidence.topology.rules(queue, NEVER).kind == "quorum";
-        let size = |Account { publish, .. }: &Account<'_>| {
-            publish.body.bytes + if counts_properties { publish.properties.len() as u64 + MARK_BYTES } else { 0 }
-        };
+        let size = |account: &Account<'_>| account.publish.body.bytes;
         let mut bytes_before = vec![0];
         for (position, (account, _)) in stays.iter().enumerate() {
             bytes_before.push(bytes_before[position] + size(account));
