@@ -21,7 +21,8 @@ pub mod routing;
 mod seats;
 pub mod session;
 pub mod storage;
-pub mod text;
+
+pub use warren_types::text;
 
 /// The version of RabbitMQ whose protocol, HTTP API and file of definitions Warren has.
 pub(crate) const RABBITMQ_VERSION: &str = "3.10.8";

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+pub use crate::management::{Definitions, Inventory};
 use crate::{
     amqp::{self, AmqpConfig, Server},
     cluster::{Cluster, ClusterConfig, ClusterHost},
@@ -21,8 +22,6 @@ use crate::{
     session::Session,
     storage::{self, DiskId, Members, PAGE_FILE_BYTES, Pages, StorageError, Wal, WalConfig},
 };
-
-pub use crate::management::{Definitions, Inventory};
 
 /// Everything that a node must be told.
 #[derive(Clone, Debug)]

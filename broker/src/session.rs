@@ -8,24 +8,12 @@
 //! [`Sessions`] is the part of a state machine that remembers and decides. Every replica asks it the same questions
 //! in the same order, so every replica admits the same operations.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+pub use warren_platform::Session;
 
 use crate::platform::NodeId;
-
-/// One run of a node's process. Incarnations of a node rise with each start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Session {
-    pub node: NodeId,
-    pub incarnation: u64,
-}
-
-impl fmt::Display for Session {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}#{}", self.node, self.incarnation)
-    }
-}
 
 /// The current session of each node, and how far its operations have been applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

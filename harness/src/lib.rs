@@ -1,23 +1,23 @@
-//! Ferret: deterministic fault injection for Warren clusters.
+//! Ferret: fault injection for RabbitMQ applications and Warren clusters.
 //!
-//! A scenario is run by [`run`] in a simulated world ([`sim`]), loaded by clients ([`workload`]), broken by
-//! [`faults`], recorded as a [`history`], judged by [`check`]; [`gate`] says whether many
-//! runs together are good enough.
+//! This crate has the command line, and re-exports Ferret's other crates as modules. [`run`] runs a [`scenario`] in a
+//! simulated world ([`sim`]), and [`live`] runs it on real processes. Clients ([`workload`]) and [`faults`] write a
+//! [`history`], on which [`check`] checks the invariants. [`gate`] gives one verdict for many runs.
 
-pub mod check;
 pub mod cli;
-pub mod explain;
-pub mod export;
-pub mod faults;
-pub mod gate;
-pub mod history;
-pub mod judge;
-pub mod live;
-pub mod load;
-pub mod progress;
-pub mod run;
-pub mod scenario;
-pub mod search;
-pub mod sim;
-mod visible;
-pub mod workload;
+
+pub use ferret_check as check;
+pub use ferret_explain as explain;
+pub use ferret_explain::export;
+pub use ferret_history as history;
+pub use ferret_judge as judge;
+pub use ferret_live as live;
+pub use ferret_live::load;
+pub use ferret_run as run;
+pub use ferret_run::{faults, progress};
+pub use ferret_scenario as scenario;
+pub use ferret_search as search;
+pub use ferret_search::gate;
+pub use ferret_sim as sim;
+use ferret_text::visible;
+pub use ferret_workload as workload;

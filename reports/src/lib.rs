@@ -31,11 +31,10 @@ pub use events::{
 pub use finding::{lock_overlaps, remarks};
 pub use gate::*;
 pub use history::{HistoryOperation, HistoryRecord};
-pub use html::render_load_html;
 pub use html::{
     LinkedRun, POLICY as PAGE_POLICY, is_history_html, rejudge_run_html, render_application_html, render_calls_html,
-    render_difference_html, render_history_html, render_overview_html, render_run_html, render_scenario_html,
-    render_store_html,
+    render_difference_html, render_history_html, render_load_html, render_overview_html, render_run_html,
+    render_scenario_html, render_store_html,
 };
 pub use junit::{render_gate_junit, render_junit};
 pub use ledger::{Fate, MessageFate, MessageLedger, RunFile};

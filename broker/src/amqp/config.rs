@@ -5,6 +5,8 @@ use std::{
     time::Duration,
 };
 
+pub use warren_platform::defaults::{BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST};
+
 use super::CertificateName;
 
 /// Settings of [`serve`](super::serve). The defaults are RabbitMQ's.
@@ -44,15 +46,6 @@ pub struct AmqpConfig {
     /// Connections at once, also of clients that have not logged in yet; others are hung up on.
     pub connections_max: usize,
 }
-
-/// How long a client may keep a message unless somebody says otherwise: as in RabbitMQ.
-pub const CONSUMER_TIMEOUT: Duration = Duration::from_secs(1800);
-
-/// What may wait for a queue unless somebody says otherwise, in bytes.
-pub const BACKLOG_MAX: usize = 8 << 20;
-
-/// The least memory that an operator may give to messages, in bytes.
-pub const CONTENTS_MAX_LEAST: u64 = 1 << 20;
 
 /// The smallest frame size that a client may ask for, in bytes.
 pub const FRAME_MAX_LEAST: u32 = 4096;

@@ -50,11 +50,10 @@ mod x_death;
 
 use std::{cell::Cell, convert::Infallible, io, rc::Rc, time::Duration};
 
-use tokio::io::DuplexStream;
-
 pub(crate) use arguments::arguments;
 pub use certificate::CertificateName;
 pub use config::{AmqpConfig, BACKLOG_MAX, CONSUMER_TIMEOUT, CONTENTS_MAX_LEAST, FRAME_MAX_LEAST};
+use tokio::io::DuplexStream;
 
 pub(crate) use self::{access::GUEST_IS_LOCAL, tally::Counted};
 use self::{intake::IntakeLimits, passwords::Passwords, tally::Tally};

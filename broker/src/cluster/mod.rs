@@ -43,9 +43,6 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, oneshot};
-
 use barrier::Barriers;
 use channels::Channels;
 pub use clients::{ChannelStatus, ConnectionStatus, ConsumerName, ConsumerStatus};
@@ -58,7 +55,9 @@ pub(crate) use private::{GENERATED, REPLIES, is_private};
 use replicas::Replicas;
 use room::Room;
 pub(crate) use room::Shortage;
+use serde::{Deserialize, Serialize};
 pub use status::{LocalQueue, QueueStatus, Traffic};
+use tokio::sync::{Notify, oneshot};
 use transient::Transient;
 
 use crate::{

@@ -7,7 +7,6 @@ use amq_protocol::{
 use serde_json::{Map, Value as Json, json};
 
 use super::{answer::Answer, changes::short};
-
 use crate::routing::{Arguments, Value};
 
 /// Arguments as the metadata has them.

@@ -1,7 +1,10 @@
 //! Nodes that join the cluster and leave it. The metadata is changed at once; the groups follow one by one, each by its
 //! own leader, and this node watches them in its own replicas.
 
-use super::{Change, Reply, serve::Desk, serve::WATCH_LIMIT, serve::refused};
+use super::{
+    Change, Reply,
+    serve::{Desk, WATCH_LIMIT, refused},
+};
 use crate::{
     platform::{GroupId, NodeId, Platform},
     replication::GroupStatus,

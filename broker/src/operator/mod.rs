@@ -13,19 +13,18 @@ mod serve;
 
 use std::{collections::BTreeMap, fmt};
 
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    cluster::ConsumerName,
-    platform::{NodeId, Term},
-    routing::{ROOT, split},
-    storage::Members,
-};
-
 pub(crate) use ask::exchange;
 pub use ask::{AskError, Asker, ask};
 pub use report::NodeReport;
+use serde::{Deserialize, Serialize};
 pub(crate) use serve::{Api, Desk};
+pub use warren_platform::GroupMembers;
+
+use crate::{
+    cluster::ConsumerName,
+    platform::NodeId,
+    routing::{ROOT, split},
+};
 
 /// What an operator wants.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,16 +126,6 @@ pub enum Change {
     Cluster { before: Option<Vec<NodeId>>, after: Vec<NodeId> },
     /// Whether a node is out of service.
     Drained { node: NodeId, drained: bool },
-}
-
-/// A group as the answering node knows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct GroupMembers {
-    /// The queue's name; `None` for the metadata.
-    pub queue: Option<String>,
-    pub leader: Option<NodeId>,
-    pub term: Term,
-    pub members: Members,
 }
 
 impl fmt::Display for Change {

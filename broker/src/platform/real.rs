@@ -23,19 +23,18 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
+pub use disk::{RealDisk, RealFile};
+pub use identity::{Identity, IdentityError};
+pub use memory::memory;
 use rand::{
     RngExt, SeedableRng,
     rngs::{SysRng, Xoshiro256PlusPlus},
 };
+pub use secret::{Secret, SecretError};
 use socket2::{SockRef, TcpKeepalive};
+pub use stream::RealStream;
 use tokio::net::{TcpListener, TcpStream};
 use xxhash_rust::xxh3::xxh3_64;
-
-pub use disk::{RealDisk, RealFile};
-pub use identity::{Identity, IdentityError};
-pub use memory::memory;
-pub use secret::{Secret, SecretError};
-pub use stream::RealStream;
 
 use self::journal::Journal;
 use super::{Chaos, Listener, NodeId, Observation, Platform, Sabotage};

@@ -24,13 +24,14 @@ mod tamper;
 mod two_priorities;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use crate::{routing::Arguments, session::Session};
 pub use paging::{PAGE_BYTES, Spot, Write};
 pub use rules::{DeadLetters, Overflow, Rules};
+use serde::{Deserialize, Serialize};
 pub use snapshot::RestoreError;
 pub use state::QueueState;
+pub use warren_platform::Reason;
+
+use crate::{routing::Arguments, session::Session};
 
 /// A message's number in its queue: 1 and up in the order of the log, never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -67,17 +68,6 @@ pub struct Terms {
     pub expires_at: Option<u64>,
     /// Messages of a higher one are served first.
     pub priority: u8,
-}
-
-/// Why a queue gave a message up.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Reason {
-    Rejected,
-    Expired,
-    /// The queue was full.
-    Length,
-    /// It was returned too often.
-    DeliveryLimit,
 }
 
 /// A message that the queue gave up, on its way to another one.

@@ -5,6 +5,7 @@ mod earlier;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use earlier::{Saved1, Saved2};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -19,7 +20,6 @@ use crate::{
     session::Sessions,
     storage::{Page, PagePlace, begin_naming, named_in},
 };
-use earlier::{Saved1, Saved2};
 
 /// Why a snapshot cannot be the state of a queue.
 #[derive(Debug, thiserror::Error)]

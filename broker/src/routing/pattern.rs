@@ -9,10 +9,11 @@ mod class;
 
 use std::{cell::RefCell, collections::BTreeMap};
 
-use fancy_regex::{Assertion, Expr, Regex, RegexBuilder};
-
 use automaton::Automaton;
 pub(crate) use budget::MatchBudget;
+use fancy_regex::{Assertion, Expr, Regex, RegexBuilder};
+pub use warren_types::compile_pattern;
+pub(super) use warren_types::needs_rewriting;
 
 /// Backtracking is tried with each of these step limits in turn, because `fancy-regex` does not report how many steps
 /// it took. A match that exceeds the last limit counts as no match.
@@ -34,14 +35,6 @@ const REGEX_BYTES: usize = 32 << 10;
 thread_local! {
     static REGEXES: RefCell<BTreeMap<String, Option<Regex>>> = RefCell::default();
     static ENGINES: RefCell<Engines> = RefCell::default();
-}
-
-/// Matching with the result directly can take exponential time, up to the default limit of `fancy-regex`.
-///
-/// # Errors
-/// If it is no regular expression.
-pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
-    Regex::new(pattern).or_else(|_| Regex::new(&rewritten(pattern))).map_err(|error| error.to_string())
 }
 
 /// Whether a pattern from [`compile_pattern`] matches anywhere in `name`, in bounded time.
@@ -143,34 +136,6 @@ fn is_linear(expr: &Expr) -> bool {
         Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) | Expr::Repeat { .. } => expr.children_iter().all(is_linear),
         _ => false,
     }
-}
-
-/// Whether nodes before [`crate::level::WIDER_POLICIES`] cannot read it.
-pub(super) fn needs_rewriting(pattern: &str) -> bool {
-    rewritten(pattern) != pattern && Regex::new(pattern).is_err()
-}
-
-/// Spells out what only PCRE takes literally: text between `\Q` and `\E`, and the hyphen of `[\w-.]`.
-fn rewritten(pattern: &str) -> String {
-    let (mut out, mut rest) = (String::new(), pattern);
-    while let Some((before, escaped)) = rest.split_once('\\') {
-        out.push_str(before);
-        let mut chars = escaped.chars();
-        let letter = chars.next();
-        rest = chars.as_str();
-        if letter == Some('Q') {
-            let (quoted, after) = rest.split_once("\\E").unwrap_or((rest, ""));
-            out.push_str(&fancy_regex::escape(quoted));
-            rest = after;
-            continue;
-        }
-        out.push('\\');
-        out.extend(letter);
-        if letter.is_some_and(|letter| "wWdDsS".contains(letter)) && rest.starts_with('-') {
-            out.push('\\');
-        }
-    }
-    out + rest
 }
 
 #[cfg(test)]

@@ -24,9 +24,6 @@ mod segment;
 mod wal;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
 pub use error::StorageError;
 pub(crate) use folder::{PEERS_FILE, check_folder, forget_missing_segments, mark_rolled_back};
 pub use incarnation::{DiskId, Start, next_start};
@@ -34,7 +31,11 @@ pub(crate) use incarnation::{SessionTooLow, raise_incarnation};
 pub use pages::{PAGE_FILE_BYTES, PAGE_FILE_PREFIX, Page, PagePlace, Pages};
 pub(crate) use pages::{begin_naming, count_named, named_in};
 pub use reserve::RESERVE_FILE;
+use serde::{Deserialize, Serialize};
 pub use wal::{Wal, WalConfig};
+pub use warren_platform::Members;
+
+use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
 
 /// Removes the whole log, for a planted bug: nothing that the node promised is left.
 ///
@@ -79,13 +80,6 @@ pub struct HardState {
     /// Whether this disk has all that its node may have promised to the group. A disk that is new has to get there
     /// first.
     pub whole: bool,
-}
-
-/// Voters and learners of a group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Members {
-    pub voters: Vec<NodeId>,
-    pub learners: Vec<NodeId>,
 }
 
 /// The state machine's state right after `index`.

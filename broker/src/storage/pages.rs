@@ -17,6 +17,7 @@ use std::{
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+pub use warren_platform::defaults::PAGE_FILE_BYTES;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{RecoveredGroup, StorageError, create::create, frame::SECTOR_BYTES, page_cache::Cache, room::DiskRoom};
@@ -27,9 +28,6 @@ use crate::{
 
 /// How the names of the files of pages begin.
 pub const PAGE_FILE_PREFIX: &str = "pages-";
-
-/// A file takes no further page once it has this many bytes, unless somebody says otherwise.
-pub const PAGE_FILE_BYTES: u64 = 16 << 20;
 
 /// Free files that are kept.
 const SPARE_MAX: usize = 4;

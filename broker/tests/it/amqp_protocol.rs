@@ -15,6 +15,7 @@ use amq_protocol::{
     types::{AMQPValue, FieldTable},
 };
 use bytes::Bytes;
+use raw_client::{FRAME_MAX, RawClient};
 use tokio::io::AsyncReadExt;
 use warren::{
     amqp::{AmqpConfig, codec::Frame},
@@ -23,7 +24,6 @@ use warren::{
 };
 
 use crate::memory::{MemoryDisk, MemoryPlatform, World};
-use raw_client::{FRAME_MAX, RawClient};
 
 const CLIENTS: &str = "clients:5672";
 /// What the tests' broker takes as a message's body at most, in bytes.

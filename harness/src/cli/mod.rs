@@ -16,9 +16,6 @@ use std::{
 };
 
 use clap::{CommandFactory, Parser, Subcommand, error::ErrorKind};
-
-/// What the command line may change of a scenario, by its former name.
-pub use crate::run::RunOptions as Request;
 use commands::{
     baseline, bench, check, completions, demo, diff, explain, export, faults, gate, hunt, judge, live, load, man,
     merge, new, replay, run, schema, serve, shrink,
@@ -34,6 +31,9 @@ pub use terminal::{
     closed_pipe::UntilClosed, problem::render_problem, shown::Printable, streams::Streams, style::Style,
 };
 use terminal::{refusal, streams::MessageFormat};
+
+/// What the command line may change of a scenario, by its former name.
+pub use crate::run::RunOptions as Request;
 
 const ABOUT: &str =
     "Runs a whole Warren cluster in a deterministic simulation, breaks it on a script, and proves what survived.";

@@ -4,6 +4,7 @@ use std::{io, path::PathBuf};
 
 use clap::Args;
 use ferret_reports::Verdict;
+use warren_types::text::quoted;
 
 use crate::{
     cli::{
@@ -19,7 +20,6 @@ use crate::{
         },
     },
     gate,
-    run::quoted,
     scenario::{Scenario, findings::Severity},
     visible,
 };

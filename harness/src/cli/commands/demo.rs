@@ -17,21 +17,19 @@ use std::{
 use clap::Args;
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
+use warren_types::text::quoted;
 
-use crate::{
-    cli::{
-        commands::options::budget_parser,
-        exit,
-        files::{artifacts::Artifacts, layout::PAGE_FILE, run_folder::RunFolder, writing::write_file},
-        runner::interrupt::Interrupt,
-        terminal::{
-            outcome::{failure, run_line},
-            shown::Shown,
-            streams::Streams,
-            style::wrapped,
-        },
+use crate::cli::{
+    commands::options::budget_parser,
+    exit,
+    files::{artifacts::Artifacts, layout::PAGE_FILE, run_folder::RunFolder, writing::write_file},
+    runner::interrupt::Interrupt,
+    terminal::{
+        outcome::{failure, run_line},
+        shown::Shown,
+        streams::Streams,
+        style::wrapped,
     },
-    run::quoted,
 };
 
 const EXAMPLES: &str = "\

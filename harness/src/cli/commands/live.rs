@@ -12,6 +12,7 @@ mod told;
 use std::{collections::BTreeSet, fs, io, path::Path, thread};
 
 use ferret_reports::{MessageLedger, PlannedRun, RunRecord, SWEEP_VERSION, SweepRecord, Unmade, UnmadeRun, Verdict};
+use warren_types::text::quoted;
 
 pub(crate) use self::{
     arguments::LiveArgs,
@@ -27,7 +28,8 @@ use crate::{
     cli::{
         exit,
         files::{
-            artifacts::{self, Artifacts, Summary},
+            artifacts,
+            artifacts::{Artifacts, Summary},
             build_id,
             layout::folder_names,
             paths::Selection,
@@ -41,8 +43,8 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    live::{self, App, Broker, Live, LiveError},
-    run::quoted,
+    live,
+    live::{App, Broker, Live, LiveError},
     scenario::Scenario,
     search::results,
 };

@@ -7,6 +7,7 @@ use std::{
 };
 
 use clap::{Args, ValueEnum};
+use warren_types::text::quoted;
 
 use crate::{
     cli::{
@@ -21,9 +22,8 @@ use crate::{
             streams::{MessageFormat, Streams},
         },
     },
-    gate,
-    run::quoted,
-    scenario::{self, Scenario},
+    gate, scenario,
+    scenario::Scenario,
 };
 
 const EXAMPLES: &str = "\

@@ -7,7 +7,10 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, builder::PossibleValuesParser, builder::TypedValueParser};
+use clap::{
+    Args,
+    builder::{PossibleValuesParser, TypedValueParser},
+};
 use ferret_reports::Slice;
 use warren::platform::Sabotage;
 

@@ -9,6 +9,7 @@ use std::{
 
 use clap::Args;
 use ferret_reports::{RunRecord, Verdict};
+use ferret_text::problem::suggestion;
 use warren::platform::Sabotage;
 
 use crate::{
@@ -31,9 +32,13 @@ use crate::{
         terminal::{invalid::report_invalid, outcome::verdict_name, shown::Shown, streams::Streams, style::wrapped},
     },
     progress::Progress,
-    run::{self, RunOptions, release_of},
-    scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds, suggestion},
-    search::shrink::{self, Found, Goal, Sights},
+    run,
+    run::{RunOptions, release_of},
+    scenario::{ClientKind, Expect, Invariant, NAME_BYTES_MAX, PANIC, Repro, Scenario, Seeds},
+    search::{
+        shrink,
+        shrink::{Found, Goal, Sights},
+    },
 };
 
 const EXAMPLES: &str = "\
@@ -220,7 +225,7 @@ impl Search<'_> {
         if !exact {
             writeln!(streams.out, "  (the concrete timeline is not to the tick that of the seed)")?;
         }
-        writeln!(streams.out, "  replay: ferret replay {}", run::quoted(&repro.shown()))?;
+        writeln!(streams.out, "  replay: ferret replay {}", warren_types::text::quoted(&repro.shown()))?;
         Ok(Ok(repro))
     }
 

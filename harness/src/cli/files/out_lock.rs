@@ -13,7 +13,9 @@ use std::{
     process,
 };
 
-use crate::{cli::files::writing::at, run::quoted};
+use warren_types::text::quoted;
+
+use crate::cli::files::writing::at;
 
 const LOCK_FILE: &str = ".ferret.lock";
 /// So much of another call's command is shown.

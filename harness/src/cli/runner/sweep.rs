@@ -6,7 +6,6 @@ use ferret_reports::{
     PlannedRun, RunRecord, SWEEP_VERSION, Slice, Stopped, SweepRecord, SweptRun, SweptScenario, Unmade, UnmadeRun,
     Verdict, grouped,
 };
-
 use warren::platform::Sabotage;
 
 use crate::{

@@ -9,7 +9,6 @@ use ferret::{
     scenario::Scenario,
     sim::{Fate, TraceKind},
 };
-
 use ferret_reports::Verdict;
 
 use super::{Exported, ROUGH, ferret, text};

@@ -2,11 +2,13 @@
 
 use std::{io, path::PathBuf};
 
+use warren_types::text::quoted;
+
 use super::{arguments::LiveArgs, asked::Asked};
 use crate::{
     cli::terminal::shown::Shown,
-    live::{self, Broker, Commands, Program},
-    run::quoted,
+    live,
+    live::{Broker, Commands, Program},
     scenario::{Action, Scenario, Step},
 };
 

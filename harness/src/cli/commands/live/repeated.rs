@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use ferret_reports::{RunRecord, Verdict};
+use warren_types::text::quoted;
 
 use crate::{
     cli::terminal::shown::Shown,
-    run::{metric_time, quoted},
+    run::metric_time,
     scenario::{Metric, Quantile},
 };
 

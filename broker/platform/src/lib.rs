@@ -1,0 +1,196 @@
+//! The seam between the broker and the world: network, disk, clock, chance, tasks, and who is watching.
+//!
+//! Two implementations exist: `RealPlatform` (sockets and files, through tokio) and Ferret's simulated one.
+//! A node is single-threaded: its tasks share state through `Rc`, and nothing here is `Send`.
+
+mod chaos;
+pub mod defaults;
+mod members;
+mod observe;
+mod sabotage;
+
+use std::{
+    fmt,
+    future::Future,
+    io,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use bytes::Bytes;
+pub use chaos::Chaos;
+pub use members::{GroupMembers, Members, Session};
+pub use observe::{GroupId, LogIndex, Observation, Reason, RecoveredState, Term};
+pub use sabotage::Sabotage;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// A broker node's number, 1 and up: also its Raft id. Node 3 is called `n3`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct NodeId(pub u64);
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "n{}", self.0)
+    }
+}
+
+/// Everything a broker node may ask of the world around it.
+#[expect(async_fn_in_trait, reason = "a node is single-threaded: no future of it needs to be Send")]
+pub trait Platform: Clone + 'static {
+    type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
+    type Listener: Listener<Stream = Self::Stream>;
+    type Disk: Disk;
+
+    /// The node this platform belongs to.
+    fn node(&self) -> NodeId;
+
+    /// The node's disk.
+    fn disk(&self) -> &Self::Disk;
+
+    /// Listens on `address` (`host:port`).
+    async fn listen(&self, address: &str) -> io::Result<Self::Listener>;
+
+    /// Where the certificate (DER) will be by which whoever dialled `stream` has proved who it is, if it has one, once
+    /// its first bytes are read.
+    fn certificate(_stream: &Self::Stream) -> Arc<OnceLock<Vec<u8>>> {
+        Arc::default()
+    }
+
+    /// Connects to `address` (`host:port`). A silent peer is `TimedOut`; a closed port is `ConnectionRefused`.
+    async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
+
+    /// Monotonic time since an arbitrary origin in the life of this process.
+    fn now(&self) -> Duration;
+
+    /// Wall time since the Unix epoch, as this node's clock tells it. It may jump.
+    fn wall(&self) -> Duration;
+
+    /// Waits for `duration` of monotonic time.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static;
+
+    /// 64 fresh random bits.
+    fn random(&self) -> u64;
+
+    /// Bytes of memory that this node's process uses, if somebody counts them.
+    fn memory_used(&self) -> Option<u64> {
+        None
+    }
+
+    /// The messages that this node holds take so many bytes of its memory now, for whoever watches it.
+    fn holds(&self, _bytes: u64) {}
+
+    /// Files and sockets that this node's process has open, and how many it may have, if somebody counts them.
+    fn files_open(&self) -> Option<(u64, u64)> {
+        None
+    }
+
+    /// When the first certificate ends that clients meet here, as wall time, if they meet any.
+    fn certificates_end(&self) -> Option<Duration> {
+        None
+    }
+
+    /// What tells this program from others of the same version, if anything does.
+    fn build(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Runs `task` on this node until it ends or is aborted. It ends with the node's process.
+    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle;
+
+    /// Does work that takes long and needs nothing of the node, which goes on meanwhile if the platform can.
+    fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> {
+        async { work() }
+    }
+
+    /// Tells whoever watches a fact about this node. Must be cheap, and must not change behaviour.
+    fn observe(&self, observation: Observation);
+
+    /// Whether somebody looks at what is observed of each log entry: its hashes cost as much as its checksum.
+    fn observes_entries(&self) -> bool {
+        true
+    }
+
+    /// Whether a rare but legal turn is taken here. The real platform answers `false` as a constant.
+    fn chance(&self, point: Chaos) -> bool;
+
+    /// Whether a planted bug is switched on. The real platform answers `false` as a constant.
+    fn sabotaged(&self, sabotage: Sabotage) -> bool;
+}
+
+/// A bound port.
+#[expect(async_fn_in_trait, reason = "a node is single-threaded: no future of it needs to be Send")]
+pub trait Listener: 'static {
+    type Stream;
+
+    /// Waits for the next connection; yields it with the peer's address, for logs only.
+    async fn accept(&mut self) -> io::Result<(Self::Stream, String)>;
+}
+
+/// A node's storage: one flat folder of files. Every call may fail with a real errno, and may take long.
+///
+/// Contents survive a power loss only after [`File::sync`]; a name (created, renamed, removed) only after
+/// [`Disk::sync_names`].
+#[expect(async_fn_in_trait, reason = "a node is single-threaded: no future of it needs to be Send")]
+pub trait Disk: Clone + 'static {
+    type File: File;
+
+    /// Opens `name` for reading and writing.
+    ///
+    /// # Errors
+    /// `NotFound` with [`OpenMode::Existing`] when there is no such file; `AlreadyExists` with [`OpenMode::New`].
+    async fn open(&self, name: &str, mode: OpenMode) -> io::Result<Self::File>;
+
+    /// Renames `from` to `to`, replacing `to` if it exists.
+    async fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+
+    async fn remove(&self, name: &str) -> io::Result<()>;
+
+    /// All file names, sorted.
+    async fn list(&self) -> io::Result<Vec<String>>;
+
+    /// Makes creations, renames and removals durable (an fsync of the folder).
+    async fn sync_names(&self) -> io::Result<()>;
+
+    /// Bytes that may still be written, if somebody counts them.
+    async fn free(&self) -> io::Result<Option<u64>> {
+        Ok(None)
+    }
+}
+
+/// How [`Disk::open`] treats a missing or an existing file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenMode {
+    Existing,
+    New,
+    CreateIfMissing,
+}
+
+/// An open file, addressed by offset.
+#[expect(async_fn_in_trait, reason = "a node is single-threaded: no future of it needs to be Send")]
+pub trait File: 'static {
+    /// Reads up to `len` bytes at `offset`; fewer only at the end of the file.
+    async fn read_at(&self, offset: u64, len: usize) -> io::Result<Vec<u8>>;
+
+    /// Writes all of `bytes` at `offset`, extending the file with zeros as needed.
+    async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
+    /// Makes everything written so far durable. After an error the contents of the unsynced range are unknown.
+    async fn sync(&self) -> io::Result<()>;
+
+    /// Does as [`File::write_at`] does with all `pieces` in a row and then, if `sync`, as [`File::sync`] does. A real
+    /// disk is asked once, and its thread needs no copy of them.
+    async fn write_pieces(&self, offset: u64, pieces: &[Bytes], sync: bool) -> io::Result<()> {
+        match pieces {
+            [only] => self.write_at(offset, only).await?,
+            pieces => self.write_at(offset, &pieces.concat()).await?,
+        }
+        if sync { self.sync().await } else { Ok(()) }
+    }
+
+    /// The length in bytes.
+    async fn size(&self) -> io::Result<u64>;
+
+    /// Cuts or extends the file to `len` bytes.
+    async fn set_len(&self, len: u64) -> io::Result<()>;
+}

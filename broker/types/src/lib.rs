@@ -1,0 +1,16 @@
+//! Types and parsers that Warren's definitions share with Ferret's scenarios.
+//!
+//! They are apart from the broker so that a scenario can be parsed without compiling it.
+
+mod exchange_kind;
+mod pattern;
+mod refusal;
+pub mod text;
+mod value;
+pub mod vhost;
+
+pub use exchange_kind::ExchangeKind;
+pub use pattern::{compile_pattern, needs_rewriting};
+pub use refusal::{Refusal, RefusalCode};
+pub use value::{Arguments, Value};
+pub use vhost::{FullName, Named, ROOT, full_name, split};

@@ -1,0 +1,39 @@
+//! Compiles the patterns of policies and permissions, which users write in PCRE syntax for RabbitMQ.
+
+use fancy_regex::Regex;
+
+/// Matching with the result directly can take exponential time, up to the default limit of `fancy-regex`.
+///
+/// # Errors
+/// If it is no regular expression.
+pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
+    Regex::new(pattern).or_else(|_| Regex::new(&rewritten(pattern))).map_err(|error| error.to_string())
+}
+
+/// Whether the pattern uses syntax that only PCRE has. Older nodes cannot compile such a pattern.
+pub fn needs_rewriting(pattern: &str) -> bool {
+    rewritten(pattern) != pattern && Regex::new(pattern).is_err()
+}
+
+/// Spells out what only PCRE takes literally: text between `\Q` and `\E`, and the hyphen of `[\w-.]`.
+fn rewritten(pattern: &str) -> String {
+    let (mut out, mut rest) = (String::new(), pattern);
+    while let Some((before, escaped)) = rest.split_once('\\') {
+        out.push_str(before);
+        let mut chars = escaped.chars();
+        let letter = chars.next();
+        rest = chars.as_str();
+        if letter == Some('Q') {
+            let (quoted, after) = rest.split_once("\\E").unwrap_or((rest, ""));
+            out.push_str(&fancy_regex::escape(quoted));
+            rest = after;
+            continue;
+        }
+        out.push('\\');
+        out.extend(letter);
+        if letter.is_some_and(|letter| "wWdDsS".contains(letter)) && rest.starts_with('-') {
+            out.push('\\');
+        }
+    }
+    out + rest
+}

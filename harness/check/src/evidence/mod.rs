@@ -1,0 +1,14 @@
+//! What all checkers share: the history, indexed, and how a verdict is told.
+
+pub(crate) mod calm;
+pub mod ledger;
+pub mod letters;
+mod memo;
+pub mod pairing;
+pub mod parties;
+pub(crate) mod priorities;
+pub(crate) mod tape;
+pub(crate) mod topology;
+pub(crate) mod unseen;
+pub mod verdict;
+mod windows;

@@ -1,0 +1,36 @@
+//! The priorities that clients asked for their consumers, by the numbers that nodes have for their channels.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{ChannelId, EventKind};
+use warren_platform::NodeId;
+
+use crate::evidence::{ledger::Ledger, pairing::pair};
+
+/// `None`: nobody asked for one.
+pub(crate) struct Priorities(Option<BTreeMap<(NodeId, u64), Option<i32>>>);
+
+impl Priorities {
+    pub(crate) fn new(ledger: &Ledger<'_>) -> Self {
+        let asked = ledger.history.events.iter().filter_map(|event| match event.kind {
+            EventKind::ConsumerPriority { channel, priority } => Some((channel, priority)),
+            _ => None,
+        });
+        let asked: BTreeMap<ChannelId, i32> = asked.collect();
+        if asked.is_empty() {
+            return Self(None);
+        }
+        let consuming: BTreeSet<ChannelId> = ledger.subscriptions.iter().map(|taker| taker.channel).collect();
+        let mut known = BTreeMap::new();
+        for (&channel, paired) in pair(ledger).iter().filter(|(channel, _)| consuming.contains(channel)) {
+            let priority = asked.get(&channel).copied().unwrap_or(0);
+            known.entry((paired.node, paired.number)).or_insert(Some(priority)).take_if(|other| *other != priority);
+        }
+        Self(Some(known))
+    }
+
+    /// `None` if it is not known: a restarted node uses its numbers again, perhaps for another priority.
+    pub(crate) fn of(&self, node: NodeId, channel: u64) -> Option<i32> {
+        self.0.as_ref().map_or(Some(0), |known| *known.get(&(node, channel))?)
+    }
+}

@@ -1,0 +1,560 @@
+//! What a checker concludes, and how a witness is told.
+
+use std::fmt::Write as _;
+
+use ferret_history::{
+    Change, ChangeOutcome, ChannelId, Connection, Delivery, EventKind, ExchangeId, MessageId, NodeDown, PublishOutcome,
+    QueueId, Settle, Stray, Victim,
+};
+use ferret_reports::{InvariantResult, InvariantVerdict, WitnessEvent, WitnessKind};
+use warren_platform::{GroupId, NodeId, Observation, RecoveredState};
+
+use crate::{
+    Invariant,
+    evidence::{
+        ledger::{Ledger, Position},
+        letters::why,
+        parties::concerns,
+    },
+};
+
+/// A witness is for reading: beyond this many events its middle is left out.
+const WITNESS_EVENTS_MAX: usize = 40;
+
+/// A checker's conclusion.
+pub(crate) struct Judgement {
+    checked: u64,
+    unit: &'static str,
+    outcome: Outcome,
+    /// How many cases of a violation were found; 0 if the checker does not count them.
+    cases: u64,
+}
+
+enum Outcome {
+    /// With a remark, if there is something worth one.
+    Holds(Option<String>),
+    Violated(Witness),
+    Undecided(String),
+    NotRecoverable(String),
+}
+
+/// Why an invariant is violated: a sentence, and the events that it speaks of.
+pub(crate) struct Witness {
+    pub(crate) sentence: String,
+    pub(crate) events: Vec<Position>,
+}
+
+impl Judgement {
+    /// Vacuous if nothing was checked.
+    pub(crate) fn holds(checked: u64, unit: &'static str) -> Self {
+        Self { checked, unit, outcome: Outcome::Holds(None), cases: 0 }
+    }
+
+    pub(crate) fn holds_with(checked: u64, unit: &'static str, remark: Option<String>) -> Self {
+        Self { checked, unit, outcome: Outcome::Holds(remark), cases: 0 }
+    }
+
+    pub(crate) fn violated(checked: u64, unit: &'static str, witness: Witness) -> Self {
+        Self { checked: checked.max(1), unit, outcome: Outcome::Violated(witness), cases: 0 }
+    }
+
+    /// Violated if there is a witness, else [`Judgement::holds`].
+    pub(crate) fn unless(checked: u64, unit: &'static str, witness: Option<Witness>) -> Self {
+        match witness {
+            Some(witness) => Self::violated(checked, unit, witness),
+            None => Self::holds(checked, unit),
+        }
+    }
+
+    pub(crate) fn undecided(checked: u64, unit: &'static str, reason: String) -> Self {
+        Self { checked, unit, outcome: Outcome::Undecided(reason), cases: 0 }
+    }
+
+    pub(crate) fn not_recoverable(checked: u64, unit: &'static str, reason: String) -> Self {
+        Self { checked, unit, outcome: Outcome::NotRecoverable(reason), cases: 0 }
+    }
+
+    /// The same violation, of which so many cases were found.
+    pub(crate) fn cases(self, cases: usize) -> Self {
+        Self { cases: cases as u64, ..self }
+    }
+
+    pub(crate) fn checked(&self) -> u64 {
+        self.checked
+    }
+
+    pub(crate) fn is_violated(&self) -> bool {
+        matches!(self.outcome, Outcome::Violated(_))
+    }
+
+    pub(crate) fn is_undecided(&self) -> bool {
+        matches!(self.outcome, Outcome::Undecided(_))
+    }
+
+    /// The same, but what seems to hold is not known to, for this reason.
+    pub(crate) fn doubted(self, why: String) -> Self {
+        match self.outcome {
+            Outcome::Holds(_) => Self::undecided(self.checked, self.unit, why),
+            _ => self,
+        }
+    }
+
+    /// The same, but what is violated could not be kept, for this reason; nor could what may be.
+    pub(crate) fn excused(self, why: &str) -> Self {
+        match self.outcome {
+            Outcome::Violated(Witness { sentence: what, .. }) | Outcome::Undecided(what) => {
+                Self::not_recoverable(self.checked, self.unit, format!("{what}; but {why}"))
+            }
+            _ => self,
+        }
+    }
+
+    pub(crate) fn into_result(self, name: Invariant, ledger: &Ledger<'_>) -> InvariantResult {
+        let before = ledger.history.forgotten.checked.get(name.name()).copied().unwrap_or(0);
+        let checked = self.checked.saturating_add_signed(before);
+        let (verdict, explanation, witness) = match self.outcome {
+            Outcome::Holds(_) if checked == 0 => (InvariantVerdict::Vacuous, None, Vec::new()),
+            Outcome::Holds(remark) => (InvariantVerdict::Holds, remark, Vec::new()),
+            Outcome::Violated(witness) => {
+                let events = ledger.tell(&witness);
+                (InvariantVerdict::Violated, Some(witness.sentence), events)
+            }
+            Outcome::Undecided(reason) => (InvariantVerdict::Undecided, Some(reason), Vec::new()),
+            Outcome::NotRecoverable(reason) => (InvariantVerdict::NotRecoverable, Some(reason), Vec::new()),
+        };
+        InvariantResult {
+            name: name.name().to_owned(),
+            promise: name.describe().to_owned(),
+            verdict,
+            required: true,
+            checked,
+            unit: self.unit.to_owned(),
+            lost: (verdict == InvariantVerdict::Violated).then(|| name.lost(self.cases)),
+            explanation,
+            witness,
+        }
+    }
+}
+
+/// Names and sentences.
+impl Ledger<'_> {
+    /// The witness' events in order, and the faults that overlap them and may have harmed whom it is about.
+    fn tell(&self, witness: &Witness) -> Vec<WitnessEvent> {
+        let positions = &witness.events;
+        let mut told = positions.clone();
+        if let (Some(&first), Some(&last)) = (positions.iter().min(), positions.iter().max()) {
+            let parties = self.parties(&witness.sentence, positions);
+            for fault in self.faults.iter().filter(|fault| concerns(&fault.victims, &parties)) {
+                let overlaps = fault.began <= last && fault.ended.is_none_or(|ended| ended >= first);
+                if overlaps && !self.is_elsewhere(fault, &witness.sentence) {
+                    told.push(fault.began);
+                    told.extend(fault.ended.filter(|&ended| ended <= last));
+                }
+            }
+        }
+        told.sort_unstable();
+        told.dedup();
+        if told.len() > WITNESS_EVENTS_MAX {
+            let half = WITNESS_EVENTS_MAX / 2;
+            told.drain(half..told.len() - half);
+        }
+        told.into_iter().map(|at| self.line(at)).collect()
+    }
+
+    /// The event at `at` in words.
+    pub fn line(&self, at: Position) -> WitnessEvent {
+        let event = &self.history.events[at];
+        let (who, what) = match &event.kind {
+            EventKind::ChannelOpened { client, channel, node, connection } => {
+                let kept = if *connection == Connection::Kept { ", on the connection that it had" } else { "" };
+                (self.client_index(client.0), format!("opened channel {} through {node}{kept}", channel.0))
+            }
+            EventKind::ChannelLost { channel, reason } => {
+                (self.client(*channel), format!("lost channel {}: {reason}", channel.0))
+            }
+            EventKind::Publish { message, queue, channel } => (
+                self.client(*channel),
+                format!("published {} to {} on channel {}", self.message(*message), self.queue(*queue), channel.0),
+            ),
+            EventKind::PublishOutcome { message, outcome } => {
+                let what = match outcome {
+                    PublishOutcome::Confirmed => "received the confirm of",
+                    PublishOutcome::Nacked => "received the nack of",
+                    PublishOutcome::Returned => "got back as unroutable:",
+                    PublishOutcome::Unknown => "will never know what became of",
+                };
+                (self.client_index(message.publisher.0), format!("{what} {}", self.message(*message)))
+            }
+            EventKind::Blocked { channel } => {
+                (self.client(*channel), format!("was asked to hold back on channel {}", channel.0))
+            }
+            EventKind::Unblocked { channel } => (self.client(*channel), format!("was let on on channel {}", channel.0)),
+            EventKind::Stray { channel, what } => {
+                let what = match what {
+                    Stray::Outcome { tag, outcome } => format!("heard of tag {tag} ({outcome:?})"),
+                    Stray::Return { message: Some(message) } => format!("got back {}", self.message(*message)),
+                    Stray::Return { message: None } => "got back an unreadable message".to_owned(),
+                };
+                (self.client(*channel), format!("{what} on channel {}, which was not open there", channel.0))
+            }
+            EventKind::Subscribe { channel, queue, prefetch, no_ack } => {
+                let acks = if *no_ack { ", without acks" } else { "" };
+                let queue = self.queue(*queue);
+                let what = format!("subscribed to {queue} on channel {}, prefetch {prefetch}{acks}", channel.0);
+                (self.client(*channel), what)
+            }
+            EventKind::ConsumerPriority { channel, priority } => {
+                (self.client(*channel), format!("consumes with priority {priority} on channel {}", channel.0))
+            }
+            EventKind::SettleCommitted { channel, tag } => (
+                self.client(*channel),
+                format!("heard that its settle of tag {tag} on channel {} is committed", channel.0),
+            ),
+            EventKind::Unowed { message } => (
+                self.client_index(message.publisher.0),
+                format!("cannot count on its queue to keep {}", self.message(*message)),
+            ),
+            EventKind::Temporary { client, step } => (self.client_index(client.0), step.to_string()),
+            EventKind::SharedPrefetch { channel, prefetch } => {
+                let what = format!("asked for a prefetch of {prefetch} for all consumers on channel {}", channel.0);
+                (self.client(*channel), what)
+            }
+            EventKind::Deliver { channel, queue, delivery } => {
+                let what = format!("received {}", self.delivery(delivery, *queue, *channel));
+                (self.client(*channel), what)
+            }
+            EventKind::Get { channel, queue, no_ack } => {
+                let acks = if *no_ack { ", without acks" } else { "" };
+                let queue = self.queue(*queue);
+                (self.client(*channel), format!("asked {queue} for a message on channel {}{acks}", channel.0))
+            }
+            EventKind::GetReply { channel, queue, delivery } => {
+                let what = match delivery {
+                    Some(delivery) => format!("got {}", self.delivery(delivery, *queue, *channel)),
+                    None => format!("received on channel {} that {} is empty", channel.0, self.queue(*queue)),
+                };
+                (self.client(*channel), what)
+            }
+            EventKind::Settle { channel, tag, settle } => {
+                let (what, multiple) = match *settle {
+                    Settle::Ack { multiple } => ("acked", multiple),
+                    Settle::Reject { requeue: true } => ("rejected to the queue", false),
+                    Settle::Reject { requeue: false } => ("rejected for good", false),
+                    Settle::Nack { requeue: true, multiple } => ("gave back to the queue", multiple),
+                    Settle::Nack { requeue: false, multiple } => ("refused for good", multiple),
+                };
+                let up_to = if multiple { " everything up to" } else { "" };
+                (self.client(*channel), format!("{what}{up_to} tag {tag} of channel {}", channel.0))
+            }
+            EventKind::Routed { message, exchange, mandatory } => {
+                let through = exchange.map(|exchange| format!(" through {}", self.exchange(exchange)));
+                let drop = if *mandatory { "" } else { ", to be dropped if no queue takes it" };
+                let what = format!("routes {}{}{drop}", self.message(*message), through.unwrap_or_default());
+                (self.client_index(message.publisher.0), what)
+            }
+            EventKind::ChangeAsked { client, change, .. } => {
+                (self.client_index(client.0), format!("asked to {}", self.change(*change)))
+            }
+            EventKind::ChangeAnswered { id, outcome } => {
+                let asked = self.topology.changes.get(id.0 as usize);
+                let what = asked.map_or("a change".to_owned(), |asked| self.change(asked.change));
+                let what = match outcome {
+                    ChangeOutcome::Done => format!("was answered that it is done: {what}"),
+                    ChangeOutcome::Refused => format!("was refused: {what}"),
+                    ChangeOutcome::Unknown => format!("will never know whether it is done: {what}"),
+                };
+                (asked.map_or_else(|| "a client".to_owned(), |asked| self.client_index(asked.client.0)), what)
+            }
+            EventKind::Subscribed { channel, queue } => {
+                (self.client(*channel), format!("consumes from {} on channel {}", self.queue(*queue), channel.0))
+            }
+            EventKind::ClosedInOrder { channel } => {
+                (self.client(*channel), format!("closed the connection of channel {} in order", channel.0))
+            }
+            EventKind::Cancel { channel, queue } => {
+                let what = format!("cancelled its consumer of {} on channel {}", self.queue(*queue), channel.0);
+                (self.client(*channel), what)
+            }
+            EventKind::Unsubscribed { channel, queue } => {
+                let what = format!("consumes no more from {} on channel {}", self.queue(*queue), channel.0);
+                (self.client(*channel), what)
+            }
+            EventKind::FaultBegan { fault } => ("faults".to_owned(), format!("began: {}", self.fault(*fault))),
+            EventKind::FaultEnded { fault } => ("faults".to_owned(), format!("ended: {}", self.fault(*fault))),
+            EventKind::CameDead { channel, from, reason, count } => {
+                let times = if *count == 1 { String::new() } else { format!(", for the {count}th time") };
+                let queue = self.queue(*from);
+                (self.client(*channel), format!("that was a dead letter of {queue}, because {}{times}", why(*reason)))
+            }
+            EventKind::VoterChanged { queue, node, votes } => {
+                let state = if *votes { "votes" } else { "no longer votes" };
+                ("operator".to_owned(), format!("had the answer that {node} {state} in {}", self.queue(*queue)))
+            }
+            EventKind::FaultHits { fault, victim } => {
+                ("faults".to_owned(), format!("may harm {}: {}", self.victim(*victim), self.fault(*fault)))
+            }
+            EventKind::NodeUp { node } => (node.to_string(), "started".to_owned()),
+            EventKind::NodeDown { node, how } => (node.to_string(), down(*how).to_owned()),
+            EventKind::SyncedDataLost { node } => (node.to_string(), "lost what its disk had synced".to_owned()),
+            EventKind::Slowed { node } => {
+                (node.to_string(), "could not count time as it should from here on".to_owned())
+            }
+            EventKind::UpToSpeed { node } => (node.to_string(), "counted time again".to_owned()),
+            EventKind::AskedToStop { node, .. } => (node.to_string(), "was asked to stop".to_owned()),
+            EventKind::Observed { node, observation } => (node.to_string(), self.observation(observation)),
+            EventKind::LoadStopped => ("run".to_owned(), "the load stopped".to_owned()),
+            EventKind::Healed => ("run".to_owned(), "all faults were healed".to_owned()),
+            EventKind::DrainBegan => ("run".to_owned(), "the final drain went round the nodes".to_owned()),
+            EventKind::Ended => ("run".to_owned(), "the run ended".to_owned()),
+            EventKind::DrainEnded { complete: true, .. } => {
+                ("run".to_owned(), "the final drain found every queue empty, through every node".to_owned())
+            }
+            EventKind::DrainEnded { complete: false, reason } => {
+                ("run".to_owned(), format!("the final drain failed: {reason}"))
+            }
+        };
+        WitnessEvent { at_ns: event.at.0, who, kind: witness_kind(&event.kind), what }
+    }
+
+    fn observation(&self, observation: &Observation) -> String {
+        match observation {
+            Observation::Started { incarnation } => format!("runs, with session {incarnation}"),
+            Observation::Recovered(state) => {
+                let RecoveredState { group, term, vote, last, .. } = &**state;
+                let mut text = format!("recovered {}: term {}", self.group(*group), term.0);
+                if let Some(vote) = vote {
+                    let _ = write!(text, ", vote for {vote}");
+                }
+                let _ = write!(text, ", log up to {} (term {})", last.0.0, last.1.0);
+                text
+            }
+            Observation::GroupOpened { group, queue } => format!("opened {group} for queue {queue}"),
+            Observation::GroupClosed { group } => format!("closed {}", self.group(*group)),
+            Observation::QueueEnded { group } => format!("deleted {}", self.group(*group)),
+            Observation::Members { group, index, voters, learners } => format!(
+                "counts by the members of {} from entry {} on: voters {}, learners {}",
+                self.group(*group),
+                index.0,
+                nodes(voters),
+                nodes(learners)
+            ),
+            Observation::ChangeBegan { group, index, .. } => {
+                format!("began a change of the members of {}, in entry {}", self.group(*group), index.0)
+            }
+            Observation::BecameLeader { group, term } => {
+                format!("became leader of {} in term {}", self.group(*group), term.0)
+            }
+            Observation::SteppedDown { group, term } => {
+                format!("stepped down from {} in term {}", self.group(*group), term.0)
+            }
+            Observation::Appended { group, index, term, hash } => {
+                format!("appended entry {} of {} (term {}, {hash:016x})", index.0, self.group(*group), term.0)
+            }
+            Observation::Persisted { group, last } => {
+                format!("believes the log of {} durable up to {}", self.group(*group), last.0)
+            }
+            Observation::VoteGranted { group, term, candidate } => {
+                format!("voted for {candidate} in term {} of {}", term.0, self.group(*group))
+            }
+            Observation::AppendAcknowledged { group, term, index } => {
+                format!("acknowledged the log of {} up to {} (term {})", self.group(*group), index.0, term.0)
+            }
+            Observation::Committed { group, index, .. } => {
+                format!("learnt that {} is committed up to {}", self.group(*group), index.0)
+            }
+            Observation::Applied { group, index, term, hash, state_hash } => format!(
+                "applied entry {} of {} (term {}, {hash:016x}), state {state_hash:016x}",
+                index.0,
+                self.group(*group),
+                term.0
+            ),
+            Observation::SnapshotInstalled { group, index, state_hash, .. } => {
+                format!("took a snapshot of {} at {}, state {state_hash:016x}", self.group(*group), index.0)
+            }
+            Observation::Compacted { group, index, .. } => {
+                format!("dropped the log of {} up to {}", self.group(*group), index.0)
+            }
+            Observation::Whole { group, .. } => {
+                format!("has all that it may have acknowledged in {}", self.group(*group))
+            }
+            Observation::Settled { group, message } => format!("settled message {message} of {}", self.group(*group)),
+            Observation::Assigned { group, message, owner, channel, count, .. } => format!(
+                "gave message {message} of {} to channel {channel} of {owner}, count {count}",
+                self.group(*group)
+            ),
+            Observation::Delivered { group, message, channel, count, tag } => format!(
+                "sent message {message} of {} to the client of channel {channel}, count {count}, tag {tag}",
+                self.group(*group)
+            ),
+            Observation::Enqueued { group, last } => {
+                format!("numbered messages of {} up to {last}", self.group(*group))
+            }
+            Observation::ConsumerAttached { group, owner, channel, consumer, prefetch } => {
+                let limit = prefetch.map_or("no limit".to_owned(), |prefetch| format!("prefetch {prefetch}"));
+                let queue = self.group(*group);
+                format!("attached consumer {consumer} of channel {channel} of {owner} to {queue}, {limit}")
+            }
+            Observation::ConsumerDetached { group, owner, channel, consumer } => {
+                format!("detached consumer {consumer} of channel {channel} of {owner} from {}", self.group(*group))
+            }
+            Observation::Revoked { group, owner, channel } => {
+                format!("gave up {owner}: took back what its channel {channel} held of {}", self.group(*group))
+            }
+            Observation::EnteredTerm { group, term } => format!("entered term {} of {}", term.0, self.group(*group)),
+            Observation::HardStatePersisted { group, term, commit } => {
+                format!("believes term {} and commit index {} of {} durable", term.0, commit.0, self.group(*group))
+            }
+            Observation::Requeued { group, message } => {
+                format!("put message {message} back into {}", self.group(*group))
+            }
+            Observation::ConsumerLimited { group, owner, channel, consumer, prefetch } => {
+                let limit = prefetch.map_or("no limit".to_owned(), |prefetch| format!("prefetch {prefetch}"));
+                let queue = self.group(*group);
+                format!("changed what consumer {consumer} of channel {channel} of {owner} may hold of {queue}: {limit}")
+            }
+            Observation::Unseen { group, message, owner, channel } => {
+                let queue = self.group(*group);
+                format!("learned that channel {channel} of {owner} has no room for message {message} of {queue}")
+            }
+            Observation::GivenUp { group, message, reason } => {
+                format!("gave message {message} of {} up because {}", self.group(*group), why(*reason))
+            }
+            Observation::Ranked { group, message, priority } => {
+                format!("put message {message} into {} with priority {priority}", self.group(*group))
+            }
+            Observation::ChannelOpened { channel, client } => format!("opened channel {channel} for {client}"),
+            Observation::Fatal { reason } => format!("cannot go on: {reason}"),
+        }
+    }
+
+    fn delivery(&self, delivery: &Delivery, queue: QueueId, channel: ChannelId) -> String {
+        let message = delivery.message.map_or("an unreadable message".to_owned(), |id| self.message(id));
+        let flag = if delivery.redelivered { "redelivered" } else { "fresh" };
+        format!("{message} from {} on channel {}, tag {}, {flag}", self.queue(queue), channel.0, delivery.tag)
+    }
+
+    /// A change as what a client asks to do.
+    pub(crate) fn change(&self, change: Change) -> String {
+        match change {
+            Change::DeclareQueue { queue } => format!("declare {}", self.queue(queue)),
+            Change::DeleteQueue { queue, if_empty, if_unused } => {
+                let condition = match (if_empty, if_unused) {
+                    (false, false) => "",
+                    (true, false) => " if it is empty",
+                    (false, true) => " if it is unused",
+                    (true, true) => " if it is empty and unused",
+                };
+                format!("delete {}{condition}", self.queue(queue))
+            }
+            Change::Purge { queue } => format!("purge {}", self.queue(queue)),
+            Change::DeclareExchange { exchange, .. } => format!("declare {}", self.exchange(exchange)),
+            Change::Bind { exchange, queue, .. } => {
+                format!("bind {} to {}", self.queue(queue), self.exchange(exchange))
+            }
+            Change::DeleteExchange { exchange } => format!("delete {}", self.exchange(exchange)),
+            Change::Unbind { exchange, queue, .. } => {
+                format!("unbind {} from {}", self.queue(queue), self.exchange(exchange))
+            }
+        }
+    }
+
+    fn exchange(&self, exchange: ExchangeId) -> String {
+        let name = self.history.exchanges.get(exchange.0 as usize);
+        name.map_or_else(|| format!("exchange {}", exchange.0), |name| format!("exchange {name}"))
+    }
+
+    /// `14.203 s`.
+    pub fn clock(&self, at: Position) -> String {
+        seconds(self.time(at).0)
+    }
+
+    /// `pub-1/417`, or `pub-1/417 (attempt 2)`.
+    pub fn message(&self, id: MessageId) -> String {
+        let publisher = self.client_index(id.publisher.0);
+        if id.attempt > 1 {
+            format!("{publisher}/{} (attempt {})", id.sequence, id.attempt)
+        } else {
+            format!("{publisher}/{}", id.sequence)
+        }
+    }
+
+    pub fn queue(&self, queue: QueueId) -> String {
+        self.history.queues.get(queue.0 as usize).cloned().unwrap_or_else(|| format!("queue {}", queue.0))
+    }
+
+    pub fn group(&self, group: GroupId) -> String {
+        self.groups.get(&group).cloned().unwrap_or_else(|| group.to_string())
+    }
+
+    /// The client that has `channel`.
+    pub fn client(&self, channel: ChannelId) -> String {
+        match self.channels.get(&channel) {
+            Some(known) => self.client_index(known.client.0),
+            None => format!("channel {}", channel.0),
+        }
+    }
+
+    pub(crate) fn client_index(&self, client: u32) -> String {
+        self.history.clients.get(client as usize).cloned().unwrap_or_else(|| format!("client {client}"))
+    }
+
+    fn victim(&self, victim: Victim) -> String {
+        match victim {
+            Victim::Node(node) => node.to_string(),
+            Victim::Client(client) => self.client_index(client.0),
+        }
+    }
+
+    fn fault(&self, fault: u32) -> String {
+        self.history.faults.get(fault as usize).cloned().unwrap_or_else(|| format!("fault {fault}"))
+    }
+}
+
+/// `14.203 s`.
+pub fn seconds(nanos: u64) -> String {
+    format!("{}.{:03} s", nanos / 1_000_000_000, nanos / 1_000_000 % 1_000)
+}
+
+/// How a node's process ended, as a verb.
+pub fn down(how: NodeDown) -> &'static str {
+    match how {
+        NodeDown::Killed => "was killed",
+        NodeDown::PowerLost => "lost power and its unsynced log",
+        NodeDown::Exited => "exited by itself",
+        NodeDown::Stopped => "was stopped",
+    }
+}
+
+/// Where the event belongs in a witness' picture.
+fn witness_kind(event: &EventKind) -> WitnessKind {
+    match event {
+        EventKind::FaultBegan { fault } => WitnessKind::FaultBegan(*fault),
+        EventKind::FaultEnded { fault } => WitnessKind::FaultEnded(*fault),
+        EventKind::NodeUp { .. } => WitnessKind::NodeUp,
+        EventKind::NodeDown { .. } => WitnessKind::NodeDown,
+        EventKind::SyncedDataLost { .. } => WitnessKind::Disk,
+        EventKind::Slowed { .. } | EventKind::UpToSpeed { .. } | EventKind::AskedToStop { .. } => WitnessKind::Node,
+        EventKind::Observed { observation, .. } => match observation {
+            Observation::Recovered(_) | Observation::Persisted { .. } | Observation::HardStatePersisted { .. } => {
+                WitnessKind::Disk
+            }
+            _ => WitnessKind::Node,
+        },
+        EventKind::LoadStopped
+        | EventKind::Healed
+        | EventKind::DrainBegan
+        | EventKind::DrainEnded { .. }
+        | EventKind::Ended
+        | EventKind::FaultHits { .. }
+        | EventKind::VoterChanged { .. } => WitnessKind::Run,
+        _ => WitnessKind::Client,
+    }
+}
+
+/// "n1, n3".
+pub(crate) fn nodes(nodes: &[NodeId]) -> String {
+    if nodes.is_empty() {
+        return "none".to_owned();
+    }
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}

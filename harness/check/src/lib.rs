@@ -1,0 +1,368 @@
+//! The invariants, one file per family.
+//!
+//! A checker reads a [`History`] and nothing else. It never reports what a correct broker may do: where the history
+//! does not say enough, the verdict is *undecided* or the case is left out of the count. Every checker is linear in
+//! the length of the history, or linear after one sort.
+//!
+//! `queues` has what clients are promised, `raft` what the replicas' logs must show, `liveness` that everything works
+//! again after the faults, and `evidence` what all of them share. [`fifo`] is the bare algorithm below
+//! `queue-linearizable`. `along` judges a long history while it grows.
+
+mod along;
+pub mod evidence;
+pub mod fifo;
+mod liveness;
+pub mod queues;
+mod raft;
+pub mod sample;
+#[cfg(test)]
+mod tests;
+
+use std::{collections::BTreeSet, time::Duration};
+
+pub use along::{Along, left_of};
+use evidence::{
+    ledger::{Ledger, Position},
+    verdict::{Judgement, seconds},
+};
+use ferret_history::{EventKind, History, Publishing, QueueRules};
+use ferret_reports::InvariantResult;
+pub use liveness::is_consumer_timeout;
+use queues::{
+    changes, confirms, count, delivery, expiry, length, letters, linearizability, lock, loss, order, ownership,
+    prefetch, ranks, requeue, settles, temporary,
+};
+use raft::{durability, progress, quorum, replication};
+use serde::{Deserialize, Serialize};
+
+/// How often a client was given a lock while another believed to have it.
+pub fn lock_overlaps(history: &History) -> u64 {
+    lock::overlap(history).times
+}
+
+/// What the checkers need to know besides the history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckConfig {
+    /// How long after the last heal the cluster may take until everything works again (virtual time).
+    pub liveness_bound: Duration,
+}
+
+impl Default for CheckConfig {
+    fn default() -> Self {
+        Self { liveness_bound: Duration::from_secs(10) }
+    }
+}
+
+/// A promise that the broker makes, by the name used in scenarios and reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Invariant {
+    NoConfirmedLoss,
+    NoPhantom,
+    NoFreshDuplicate,
+    AttemptsBound,
+    NoAckResurrection,
+    SingleOwner,
+    PublisherOrder,
+    RequeueOrder,
+    DeliveryCount,
+    SettleApplied,
+    Prefetch,
+    ConfirmProtocol,
+    QueueLinearizable,
+    OneLeaderPerTerm,
+    LogMatching,
+    CommittedStays,
+    ReplicaAgreement,
+    Quorum,
+    Monotonic,
+    Durability,
+    Lock,
+    DeadLetter,
+    Ttl,
+    Delay,
+    Priority,
+    SingleActiveConsumer,
+    MaxLength,
+    ConsumerPriority,
+    TemporaryQueue,
+    ChangeApplied,
+    Liveness,
+}
+
+impl Invariant {
+    pub const ALL: [Self; 31] = [
+        Self::NoConfirmedLoss,
+        Self::NoPhantom,
+        Self::NoFreshDuplicate,
+        Self::AttemptsBound,
+        Self::NoAckResurrection,
+        Self::SingleOwner,
+        Self::PublisherOrder,
+        Self::RequeueOrder,
+        Self::DeliveryCount,
+        Self::SettleApplied,
+        Self::Prefetch,
+        Self::ConfirmProtocol,
+        Self::QueueLinearizable,
+        Self::OneLeaderPerTerm,
+        Self::LogMatching,
+        Self::CommittedStays,
+        Self::ReplicaAgreement,
+        Self::Quorum,
+        Self::Monotonic,
+        Self::Durability,
+        Self::Lock,
+        Self::DeadLetter,
+        Self::Ttl,
+        Self::Delay,
+        Self::Priority,
+        Self::SingleActiveConsumer,
+        Self::MaxLength,
+        Self::ConsumerPriority,
+        Self::TemporaryQueue,
+        Self::ChangeApplied,
+        Self::Liveness,
+    ];
+
+    /// The name used in scenarios and reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::NoConfirmedLoss => "no-confirmed-loss",
+            Self::NoPhantom => "no-phantom",
+            Self::NoFreshDuplicate => "no-fresh-duplicate",
+            Self::AttemptsBound => "attempts-bound",
+            Self::NoAckResurrection => "no-ack-resurrection",
+            Self::SingleOwner => "single-owner",
+            Self::DeliveryCount => "delivery-count",
+            Self::SettleApplied => "settle-applied",
+            Self::ConfirmProtocol => "confirm-protocol",
+            Self::LogMatching => "log-matching",
+            Self::Monotonic => "monotonic",
+            Self::PublisherOrder => "publisher-order",
+            Self::RequeueOrder => "requeue-order",
+            Self::Prefetch => "prefetch",
+            Self::QueueLinearizable => "queue-linearizable",
+            Self::OneLeaderPerTerm => "one-leader-per-term",
+            Self::CommittedStays => "committed-stays",
+            Self::ReplicaAgreement => "replica-agreement",
+            Self::Quorum => "quorum",
+            Self::Durability => "durability",
+            Self::Lock => "lock",
+            Self::DeadLetter => "dead-letter",
+            Self::Ttl => "ttl",
+            Self::Delay => "delay",
+            Self::Priority => "priority",
+            Self::SingleActiveConsumer => "single-active-consumer",
+            Self::MaxLength => "max-length",
+            Self::ConsumerPriority => "consumer-priority",
+            Self::TemporaryQueue => "temporary-queue",
+            Self::ChangeApplied => "change-applied",
+            Self::Liveness => "liveness",
+        }
+    }
+
+    /// People look for `delivery-count` under the name of the queue's setting, too.
+    const DELIVERY_LIMIT: &str = "delivery-limit";
+
+    /// All that [`Self::from_name`] takes.
+    pub fn names() -> impl Iterator<Item = &'static str> {
+        Self::ALL.into_iter().map(Self::name).chain([Self::DELIVERY_LIMIT])
+    }
+
+    pub fn from_name(name: &str) -> Option<Self> {
+        let name = if name == Self::DELIVERY_LIMIT { Self::DeliveryCount.name() } else { name };
+        Self::ALL.into_iter().find(|invariant| invariant.name() == name)
+    }
+
+    /// What is promised, in a sentence.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::NoConfirmedLoss => "every confirmed message is seen at least once by the end of the final drain",
+            Self::NoPhantom => "every delivered message was published before, to that queue, with that body",
+            Self::NoFreshDuplicate => "no message is delivered again without being flagged as redelivered",
+            Self::AttemptsBound => "a sequence enters its queue at most once per attempt to publish it",
+            Self::NoAckResurrection => "no message goes to anyone after its settle has committed",
+            Self::SingleOwner => "no message belongs to two consumers at once",
+            Self::DeliveryCount => {
+                "each requeue raises a message's delivery count by one, nothing resets it, and its limit is kept"
+            }
+            Self::SettleApplied => "what a client settles its queue settles, the same way, and nothing else",
+            Self::ConfirmProtocol => "each publish has one outcome, and nothing else does",
+            Self::LogMatching => "log entries of one index and term are the same, and follow the same",
+            Self::Monotonic => "a node's term, commit index and applied index never go backwards",
+            Self::PublisherOrder => "first deliveries keep each publisher's order, per pair of channels",
+            Self::RequeueOrder => "requeued messages are served from their original position",
+            Self::Prefetch => "no consumer holds more unsettled deliveries than its prefetch",
+            Self::QueueLinearizable => "publishes and first removals are those of one FIFO queue",
+            Self::OneLeaderPerTerm => "no two nodes lead one group in the same term",
+            Self::CommittedStays => "a committed entry is in the log of every later leader, unchanged",
+            Self::ReplicaAgreement => "replicas that have applied the same entries have the same state",
+            Self::Quorum => "a majority of the voters has what is committed, and they change one at a time",
+            Self::Durability => "a restarted node remembers every vote and every log entry that it acknowledged",
+            Self::Lock => "no two clients hold the lock at once: the one message of its queue",
+            Self::DeadLetter => "what a queue gives up arrives where its dead letters go",
+            Self::Delay => "a message that is to come later comes no earlier than that",
+            Self::Ttl => "a message is handed out while it lives, and expires when its time is over",
+            Self::Priority => "no message is handed out while one of a higher priority is ready",
+            Self::SingleActiveConsumer => "a queue for one active consumer serves no other until that one is gone",
+            Self::MaxLength => "a queue has no more ready messages than its limit, and does not overflow below it",
+            Self::ConsumerPriority => "no consumer is served while one of a higher priority has credit",
+            Self::TemporaryQueue => "a temporary queue serves its subscriber in order, and goes when it should",
+            Self::ChangeApplied => "what was unbound, purged or deleted is gone, and a delete keeps to its condition",
+            Self::Liveness => "after the last heal everything works again within the bound",
+        }
+    }
+}
+
+/// All invariants but those about something that none of the queues does, and that nobody has `asked` for by name.
+pub fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<Invariant> {
+    let any = |does: &dyn Fn(&QueueRules) -> bool| history.rules.iter().any(does);
+    let publishes = |asks: &dyn Fn(&Publishing) -> bool| history.publishing.iter().any(asks);
+    let happens = |is: fn(&EventKind) -> bool| history.events.iter().any(|event| is(&event.kind));
+    let concerns = |invariant: &Invariant| match invariant {
+        Invariant::DeadLetter => any(&|rules| rules.dead_letters.is_some()),
+        Invariant::Ttl => any(&|rules| rules.ttl_ms.is_some()) || publishes(&|how| how.ttl_ms.is_some()),
+        Invariant::Delay => publishes(&|how| how.delay_ms.is_some()),
+        Invariant::Priority => any(&|rules| rules.priorities > 0),
+        Invariant::SingleActiveConsumer => any(&|rules| rules.single_active),
+        Invariant::MaxLength => any(&|rules| rules.length_max.is_some() || rules.bytes_max.is_some()),
+        Invariant::ChangeApplied => {
+            happens(|event| matches!(event, EventKind::ChangeAsked { change, .. } if change.takes_away()))
+        }
+        Invariant::ConsumerPriority => happens(|event| matches!(event, EventKind::ConsumerPriority { .. })),
+        Invariant::TemporaryQueue => happens(|event| matches!(event, EventKind::Temporary { .. })),
+        _ => true,
+    };
+    Invariant::ALL.into_iter().filter(|invariant| asked.contains(invariant) || concerns(invariant)).collect()
+}
+
+/// Judges `history` under each of `names`, in their order. Every result counts as required.
+///
+/// Where something happened that no broker can make up for (see [`Ledger::beyond_recovery`]), what breaks from then on
+/// is *not recoverable*, and so is what cannot be decided from then on: at worst it is broken. What was broken before
+/// stays a violation, and what was open before and is still open stays undecided: both are looked for in the history up
+/// to there.
+pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Vec<InvariantResult> {
+    let ledger = Ledger::new(history);
+    let beyond = ledger.beyond_recovery();
+    let before = beyond.as_ref().map(|beyond| up_to(history, beyond.at));
+    let before = before.as_ref().map(Ledger::new);
+    let forgetful = beyond.is_some() && ledger.forgetful_election();
+    let came_back = along::came_back(&ledger);
+    let judge = |&name: &Invariant| {
+        if let Some(violated) = found_before(history, name) {
+            return violated.clone();
+        }
+        let excused = is_excused(name, forgetful);
+        let owed = before.as_ref().filter(|_| excused);
+        let mut open = false;
+        if let Some(owed) = owed {
+            let judgement = sentence_of_a_part(owed, config, name);
+            if judgement.is_violated() {
+                return judgement.into_result(name, owed);
+            }
+            open = judgement.is_undecided();
+            if name == Invariant::CommittedStays
+                && let Some(violated) = raft::anew::begun_anew(&ledger)
+            {
+                return violated.into_result(name, &ledger);
+            }
+        }
+        let mut judgement = sentence(&ledger, config, name);
+        if let Some(at) = came_back.filter(|_| follows_messages(name)) {
+            let why =
+                format!("a message came back at {} whose past was forgotten; `--hold all` keeps it", seconds(at.0));
+            judgement = judgement.doubted(why);
+        }
+        let judgement = match &beyond {
+            Some(beyond) if excused && !(open && judgement.is_undecided()) => judgement.excused(&beyond.why),
+            _ => judgement,
+        };
+        judgement.into_result(name, &ledger)
+    };
+    names.iter().map(judge).collect()
+}
+
+/// What one node owes to one client or to itself, it owes whatever the others have lost. Two leaders of a term are
+/// excused only by a `forgetful` voter that elected one: a node with an empty disk sees that it has forgotten, and has
+/// no vote.
+fn is_excused(name: Invariant, forgetful: bool) -> bool {
+    match name {
+        Invariant::ConfirmProtocol | Invariant::NoPhantom | Invariant::Prefetch | Invariant::Durability => false,
+        Invariant::OneLeaderPerTerm => forgetful,
+        _ => true,
+    }
+}
+
+/// Whether it holds what becomes of a message against what happened to it before.
+fn follows_messages(name: Invariant) -> bool {
+    use Invariant as I;
+    matches!(
+        name,
+        I::NoPhantom
+            | I::NoFreshDuplicate
+            | I::AttemptsBound
+            | I::SingleOwner
+            | I::PublisherOrder
+            | I::RequeueOrder
+            | I::DeliveryCount
+            | I::SettleApplied
+            | I::QueueLinearizable
+            | I::ChangeApplied
+    )
+}
+
+/// The history before `at`.
+fn up_to(history: &History, at: Position) -> History {
+    History { events: history.events[..at].to_vec(), forgotten: history.forgotten.clone(), ..history.without_events() }
+}
+
+/// The violation that a long run has found on its way, if it has.
+fn found_before(history: &History, name: Invariant) -> Option<&InvariantResult> {
+    history.forgotten.violated.iter().find(|result| result.name == name.name())
+}
+
+/// What a history shows that goes on afterwards. What is owed after the heal must be given its time, and is none of it.
+fn sentence_of_a_part(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
+    match name {
+        Invariant::Liveness => liveness::owed_during_faults(ledger, config),
+        _ => sentence(ledger, config, name),
+    }
+}
+
+fn sentence(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
+    match name {
+        Invariant::NoConfirmedLoss => loss::no_confirmed_loss(ledger),
+        Invariant::NoPhantom => delivery::no_phantom(ledger),
+        Invariant::NoFreshDuplicate => delivery::no_fresh_duplicate(ledger),
+        Invariant::AttemptsBound => delivery::attempts_bound(ledger),
+        Invariant::NoAckResurrection => ownership::no_ack_resurrection(ledger),
+        Invariant::SingleOwner => ownership::single_owner(ledger),
+        Invariant::DeliveryCount => count::delivery_count(ledger),
+        Invariant::SettleApplied => settles::settle_applied(ledger),
+        Invariant::ConfirmProtocol => confirms::confirm_protocol(ledger),
+        Invariant::LogMatching => progress::log_matching(ledger),
+        Invariant::Monotonic => progress::monotonic(ledger),
+        Invariant::PublisherOrder => order::publisher_order(ledger),
+        Invariant::RequeueOrder => requeue::requeue_order(ledger),
+        Invariant::Prefetch => prefetch::prefetch(ledger),
+        Invariant::QueueLinearizable => linearizability::queue_linearizable(ledger),
+        Invariant::OneLeaderPerTerm => replication::one_leader_per_term(ledger),
+        Invariant::CommittedStays => replication::committed_stays(ledger),
+        Invariant::ReplicaAgreement => replication::replica_agreement(ledger),
+        Invariant::Quorum => quorum::quorum(ledger),
+        Invariant::Durability => durability::durability(ledger),
+        Invariant::Lock => lock::lock(ledger),
+        Invariant::DeadLetter => letters::dead_letter(ledger),
+        Invariant::Ttl => expiry::ttl(ledger),
+        Invariant::Delay => expiry::delay(ledger),
+        Invariant::Priority => ranks::priority(ledger),
+        Invariant::SingleActiveConsumer => ranks::single_active_consumer(ledger),
+        Invariant::MaxLength => length::max_length(ledger),
+        Invariant::ConsumerPriority => liveness::consumer_priority(ledger),
+        Invariant::TemporaryQueue => temporary::temporary_queue(ledger, config),
+        Invariant::ChangeApplied => changes::change_applied(ledger),
+        Invariant::Liveness => liveness::liveness(ledger, config),
+    }
+}

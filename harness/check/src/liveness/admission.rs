@@ -1,0 +1,57 @@
+//! Part of `liveness`: after the heal, every node that runs takes clients and answers them.
+//!
+//! The final drain knocks at each node, again and again. One that runs and lets nobody open a channel, or that leaves a
+//! get without an answer, would otherwise only make the drain fail, and a failed drain decides nothing.
+
+use std::collections::BTreeMap;
+
+use ferret_history::EventKind;
+use warren_platform::NodeId;
+
+use crate::evidence::{
+    ledger::{Drain, Ledger, Position},
+    verdict::{Witness, seconds},
+};
+
+/// How many nodes the drain knocked at, and the first that let nobody in or did not answer. `running` since when; `due`
+/// is when everything must work, in virtual nanoseconds.
+pub(crate) fn admission(
+    ledger: &Ledger<'_>,
+    running: &BTreeMap<NodeId, Option<Position>>,
+    due: u64,
+) -> (u64, Option<Witness>) {
+    let events = &ledger.history.events;
+    let began = events.iter().position(|event| matches!(event.kind, EventKind::DrainBegan) && event.at.0 >= due);
+    let ended = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
+    let (Some(began), Some(ended), Drain::Failed(_)) = (began, ended, &ledger.drain) else { return (0, None) };
+    let mut checked = 0;
+    for (&node, _) in running.iter().filter(|(_, since)| since.is_some_and(|since| ledger.time(since).0 <= due)) {
+        checked += 1;
+        let opened = |event: &EventKind| matches!(event, EventKind::ChannelOpened { node: of, .. } if *of == node);
+        if !events[began..ended].iter().any(|event| opened(&event.kind)) {
+            let sentence = format!(
+                "{node} ran, and let nobody open a channel from {} to {}, long after the faults were healed",
+                ledger.clock(began),
+                ledger.clock(ended)
+            );
+            return (checked, Some(Witness { sentence, events: vec![began, ended] }));
+        }
+        let unanswered = ledger.gets.iter().find_map(|get| {
+            let channel = ledger.channels.get(&get.channel).filter(|channel| channel.node == node)?;
+            let gave_up = channel.lost.filter(|_| get.reply.is_none() && get.sent >= began)?;
+            Some((get, gave_up))
+        });
+        if let Some((get, gave_up)) = unanswered {
+            let sentence = format!(
+                "{} asked {} through {node} for a message at {}, long after the faults were healed, and had no answer \
+                 for {}",
+                ledger.client(get.channel),
+                ledger.queue(get.queue),
+                ledger.clock(get.sent),
+                seconds(ledger.time(gave_up).0 - ledger.time(get.sent).0)
+            );
+            return (checked, Some(Witness { sentence, events: vec![get.sent, gave_up] }));
+        }
+    }
+    (checked, None)
+}

@@ -1,0 +1,122 @@
+//! Publishers that were asked to hold back, and never let on: part of `liveness`.
+//!
+//! A broker may block a connection for as long as it cannot take more (`connection.blocked`). Once the faults are
+//! healed it can, and must say so within the bound: a publisher that obeys would be silent for ever, with nothing
+//! outstanding that anybody could miss.
+
+use std::collections::BTreeMap;
+
+use ferret_history::{ChannelId, EventKind};
+use warren_platform::Observation;
+
+use crate::evidence::{
+    ledger::{Ledger, Position},
+    verdict::{Witness, seconds},
+};
+
+/// With nothing in any queue, a publisher waits no longer than this to be let on, in virtual nanoseconds.
+const FOR_NOTHING_MAX: u64 = 5_000_000_000;
+
+/// How many times a connection was blocked, and the first that stayed so beyond `due` and for longer than `patience`;
+/// both in virtual nanoseconds.
+pub(crate) fn never_let_on(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64, Option<Witness>) {
+    let spells = spells(ledger);
+    let checked = spells.len() as u64;
+    let kept = |&&(_, since, until): &&Spell| {
+        let due = due.max(ledger.time(since).0.saturating_add(patience));
+        due <= ledger.end().0 && until.is_none_or(|until| ledger.time(until).0 > due)
+    };
+    let witness = spells.iter().find(kept).map(|&(channel, since, until)| {
+        let until = until.map_or(ledger.end().0, |until| ledger.time(until).0);
+        let by = ledger.channels.get(&channel).map(|channel| format!(" by {}", channel.node)).unwrap_or_default();
+        Witness {
+            sentence: format!(
+                "{} was asked{by} to hold back at {} and was not let on for {}, although the faults were healed and \
+                 a majority runs",
+                ledger.client(channel),
+                ledger.clock(since),
+                seconds(until.saturating_sub(ledger.time(since).0))
+            ),
+            events: ledger.healed.into_iter().chain([since]).collect(),
+        }
+    });
+    (checked, witness)
+}
+
+/// From when to when a channel's publisher was to hold back; `None`: to the end.
+type Spell = (ChannelId, Position, Option<Position>);
+
+fn spells(ledger: &Ledger<'_>) -> Vec<Spell> {
+    let mut blocked: BTreeMap<ChannelId, Position> = BTreeMap::new();
+    let mut spells: Vec<Spell> = Vec::new();
+    for (at, event) in ledger.outside_events() {
+        match &event.kind {
+            EventKind::Blocked { channel } => {
+                blocked.entry(*channel).or_insert(at);
+            }
+            EventKind::Unblocked { channel } | EventKind::ChannelLost { channel, .. } => {
+                spells.extend(blocked.remove(channel).map(|since| (*channel, since, Some(at))));
+            }
+            _ => {}
+        }
+    }
+    spells.extend(blocked.into_iter().map(|(channel, since)| (channel, since, None)));
+    spells
+}
+
+/// A publisher that has to hold back from `healed` on (virtual nanoseconds), although no queue has a message any more:
+/// the room of what was acked was not given back.
+pub(crate) fn held_back_for_nothing(ledger: &Ledger<'_>, healed: u64) -> Option<Witness> {
+    let time = |at: Position| ledger.time(at).0;
+    let held = |(_, _, until): &Spell| until.is_none_or(|until| time(until) > healed);
+    let spells: Vec<Spell> = spells(ledger).into_iter().filter(held).collect();
+    // Of a broker whose insides nobody sees, no log tells what is in its queues.
+    if spells.is_empty() || ledger.tape().queues.is_empty() {
+        return None;
+    }
+    let empty = empty(ledger);
+    spells.into_iter().find_map(|(channel, since, until)| {
+        let until = until.map_or(ledger.end().0, time);
+        let (from, to) = empty.iter().find_map(|&(from, to)| {
+            let (from, to) = (from.max(time(since)).max(healed), to.min(until));
+            (to.saturating_sub(from) > FOR_NOTHING_MAX).then_some((from, to))
+        })?;
+        let sentence = format!(
+            "{} had to hold back for {} after the heal, although no queue had a message: the room of what was acked was \
+             not given back",
+            ledger.client(channel),
+            seconds(to - from)
+        );
+        Some(Witness { sentence, events: vec![since] })
+    })
+}
+
+/// When no queue had a message, in virtual nanoseconds.
+fn empty(ledger: &Ledger<'_>) -> Vec<(u64, u64)> {
+    let mut changes: Vec<(u64, i64)> = Vec::new();
+    for tape in ledger.tape().queues.values() {
+        let mut last = 0;
+        for fact in &tape.facts {
+            let change = match *fact.what {
+                Observation::Enqueued { group, last: up_to } => {
+                    ledger.history.forgotten.count_left(group, std::mem::replace(&mut last, up_to), up_to) as i64
+                }
+                Observation::Settled { .. } => -1,
+                _ => continue,
+            };
+            changes.push((ledger.time(fact.at).0, change));
+        }
+    }
+    changes.sort_by_key(|(at, _)| *at);
+    let (mut there, mut since, mut empty) = (0, Some(0), Vec::new());
+    for (at, change) in changes {
+        there += change;
+        if there > 0 {
+            empty.extend(since.take().map(|since| (since, at)));
+        } else {
+            since.get_or_insert(at);
+        }
+    }
+    empty.extend(since.map(|since| (since, ledger.end().0)));
+    empty
+}

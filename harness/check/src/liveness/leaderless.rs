@@ -1,0 +1,129 @@
+//! Part of `liveness`, owed during the faults too: a group whose voters include a majority that is well has a leader.
+//!
+//! Without one a node may not even let clients in, and then nobody publishes what a standstill would show. A change of
+//! voters right before nodes fail does not count: whoever is left may not have heard that it was committed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::EventKind;
+use warren_platform::{GroupId, NodeId, Observation, Term};
+
+use super::standstill::{Health, UNNOTICED};
+use crate::evidence::{
+    ledger::{Ledger, Position},
+    verdict::{Witness, nodes, seconds},
+};
+
+struct Group {
+    /// The newest, with the index that they count from.
+    voters: (u64, Vec<NodeId>),
+    /// When they were heard of.
+    told: Position,
+    /// Whether those who are left may count by others.
+    unsure: bool,
+    /// With its term.
+    leader: Option<(NodeId, Term)>,
+    /// When it was first heard of, or lost its last leader.
+    since: Position,
+}
+
+struct Watch<'a, 'h> {
+    ledger: &'a Ledger<'h>,
+    bound: u64,
+    up: BTreeSet<NodeId>,
+    health: Health,
+    /// The last change of who is well.
+    changed: Position,
+}
+
+/// How many leaders were needed, and the first group that had none for longer than `bound` (virtual nanoseconds).
+pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+    let mut watch = Watch { ledger, bound, up: BTreeSet::new(), health: Health::default(), changed: 0 };
+    let mut groups: BTreeMap<GroupId, Group> = BTreeMap::new();
+    let mut checked = 0;
+    for (at, event) in ledger.history.events.iter().enumerate() {
+        let changes = match &event.kind {
+            EventKind::Observed { observation: Observation::Whole { .. }, .. } => true,
+            EventKind::Observed { .. } => false,
+            EventKind::FaultHits { .. } | EventKind::FaultEnded { .. } | EventKind::SyncedDataLost { .. } => true,
+            EventKind::NodeUp { .. } | EventKind::NodeDown { .. } | EventKind::Ended => true,
+            _ => false,
+        };
+        // Before the event is taken in: what ends the wait does not excuse it.
+        if changes && let Some(witness) = groups.iter().find_map(|(id, group)| watch.waits(*id, group, at)) {
+            return (checked, Some(witness));
+        }
+        if watch.health.take(&event.kind) {
+            watch.changed = at;
+            for group in groups.values_mut() {
+                group.unsure |= event.at.0 <= ledger.time(group.told).0.saturating_add(UNNOTICED);
+            }
+        }
+        match &event.kind {
+            EventKind::NodeUp { node } => drop(watch.up.insert(*node)),
+            EventKind::NodeDown { node, .. } => {
+                watch.up.remove(node);
+                for group in groups.values_mut().filter(|group| group.leader.is_some_and(|(leader, _)| leader == *node))
+                {
+                    (group.leader, group.since) = (None, at);
+                }
+            }
+            EventKind::Observed { node, observation } => match observation {
+                Observation::Members { group, index, voters, .. } => {
+                    let group = groups.entry(*group).or_insert_with(|| Group {
+                        voters: (index.0, voters.to_vec()),
+                        told: at,
+                        unsure: false,
+                        leader: None,
+                        since: at,
+                    });
+                    if index.0 > group.voters.0 {
+                        (group.voters, group.told, group.unsure) = ((index.0, voters.to_vec()), at, false);
+                    }
+                }
+                Observation::BecameLeader { group: id, term } => {
+                    let Some(group) = groups.get_mut(id) else { continue };
+                    // A node that was held may find out late that it had won an earlier term.
+                    if group.leader.is_some_and(|(_, later)| later > *term) {
+                        continue;
+                    }
+                    if let Some(witness) = watch.waits(*id, group, at) {
+                        return (checked, Some(witness));
+                    }
+                    checked += u64::from(group.leader.is_none());
+                    (group.leader, group.unsure) = (Some((*node, *term)), false);
+                }
+                Observation::GroupClosed { group } => drop(groups.remove(group)),
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+    (checked, None)
+}
+
+impl Watch<'_, '_> {
+    /// Whether the group has waited for a leader for too long by now.
+    fn waits(&self, id: GroupId, group: &Group, at: Position) -> Option<Witness> {
+        let since = group.since.max(self.changed);
+        let late = self.ledger.time(at).0 > self.ledger.time(since).0.saturating_add(self.bound);
+        if !late || group.unsure || group.leader.is_some() {
+            return None;
+        }
+        let voters = &group.voters.1;
+        let is_well = |node: &NodeId| self.up.contains(node) && self.health.is_well(*node, id);
+        let well: Vec<NodeId> = voters.iter().copied().filter(is_well).collect();
+        (well.len() * 2 > voters.len()).then(|| Witness {
+            sentence: format!(
+                "{} had no leader for {} from {} on, although {} of its voters ({}) were well and no fault had begun or \
+                 ended",
+                self.ledger.group(id),
+                seconds(self.bound),
+                self.ledger.clock(since),
+                nodes(&well),
+                nodes(voters)
+            ),
+            events: vec![since, at],
+        })
+    }
+}

@@ -1,0 +1,70 @@
+//! A node that is asked to stop and does not: part of `liveness`, owed while faults last too.
+//!
+//! Others take over what it leads, and its clients go elsewhere. That takes a moment, or ten seconds if one of them is
+//! gone without a word. Whatever takes longer holds up restarts and upgrades, while the node takes nobody else. Only
+//! time counts in which nothing else was wrong: no other fault, no other node down, none that cannot count time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::EventKind;
+use warren_platform::NodeId;
+
+use crate::evidence::{
+    ledger::{Ledger, Position},
+    verdict::{Witness, seconds},
+};
+
+/// Virtual nanoseconds.
+const FAREWELL_MAX: u64 = 13_000_000_000;
+
+struct Stopping {
+    fault: u32,
+    asked: Position,
+    /// How long it has had without any other trouble.
+    quiet: u64,
+}
+
+/// The first node that was still there long after it had been asked to stop. Also how many were asked.
+pub(crate) fn lingering(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
+    let mut stopping: BTreeMap<NodeId, Stopping> = BTreeMap::new();
+    let mut faults: BTreeSet<u32> = BTreeSet::new();
+    let (mut down, mut slow): (BTreeSet<NodeId>, BTreeSet<NodeId>) = Default::default();
+    let (mut checked, mut before) = (0, 0);
+    for (at, event) in ledger.history.events.iter().enumerate() {
+        let passed = event.at.0.saturating_sub(before);
+        before = event.at.0;
+        for (node, stopping) in &mut stopping {
+            if down.is_empty() && slow.is_empty() && faults.iter().all(|fault| *fault == stopping.fault) {
+                stopping.quiet += passed;
+            }
+            if stopping.quiet > FAREWELL_MAX {
+                let sentence = format!(
+                    "{node} was asked to stop at {}, and was still there {} later",
+                    ledger.clock(stopping.asked),
+                    seconds(event.at.0.saturating_sub(ledger.time(stopping.asked).0))
+                );
+                return (checked, Some(Witness { sentence, events: vec![stopping.asked, at] }));
+            }
+        }
+        match event.kind {
+            EventKind::FaultBegan { fault } => drop(faults.insert(fault)),
+            EventKind::FaultEnded { fault } => drop(faults.remove(&fault)),
+            EventKind::AskedToStop { node, fault } if !down.contains(&node) => {
+                checked += 1;
+                stopping.insert(node, Stopping { fault, asked: at, quiet: 0 });
+            }
+            EventKind::NodeDown { node, .. } => {
+                stopping.remove(&node);
+                down.insert(node);
+            }
+            EventKind::Slowed { node } => drop(slow.insert(node)),
+            EventKind::UpToSpeed { node } => drop(slow.remove(&node)),
+            EventKind::NodeUp { node } => {
+                down.remove(&node);
+                slow.remove(&node);
+            }
+            _ => {}
+        }
+    }
+    (checked, None)
+}

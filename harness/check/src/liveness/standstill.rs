@@ -1,0 +1,197 @@
+//! Part of `liveness`, owed during the faults too: a queue whose voters include a majority that is well goes on.
+//!
+//! Well is who runs, has what its disk had synced, and is named by no fault under way. The voters are those that
+//! counted when things were last changed from outside: an operator may change them, and that must not bring the queue
+//! to a stop, whoever else is away. What shows that it goes on is a commit; what shows that it should, a publish
+//! through a node that is well. Every fault that begins or ends gives the queue its time anew, and so does a change of
+//! the voters right behind it: a leader may count on a node for a moment that has just gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{ChannelId, EventKind, PublishOutcome, QueueId, Victim};
+use warren_platform::{GroupId, NodeId, Observation};
+
+use crate::evidence::{
+    ledger::{Attempt, Ledger, Position},
+    verdict::{Witness, nodes, seconds},
+};
+
+/// How long a leader may take a node for well that is not, in nanoseconds.
+pub(super) const UNNOTICED: u64 = 1_500_000_000;
+
+/// What is known of the nodes at one point of the history.
+#[derive(Default)]
+pub(super) struct Health {
+    down: BTreeSet<NodeId>,
+    /// Lost what its disk had synced, and is not whole again.
+    lacking: BTreeSet<(NodeId, Option<GroupId>)>,
+    /// Whom each fault under way may harm.
+    faults: BTreeMap<u32, BTreeSet<Victim>>,
+}
+
+impl Health {
+    pub(super) fn is_well(&self, node: NodeId, group: GroupId) -> bool {
+        let lacks = self.lacking.contains(&(node, None)) && !self.lacking.contains(&(node, Some(group)));
+        !self.down.contains(&node) && !lacks && !self.harms(Victim::Node(node))
+    }
+
+    fn harms(&self, victim: Victim) -> bool {
+        self.faults.values().any(|victims| victims.contains(&victim))
+    }
+
+    /// Whether `event` changes who is well, from outside.
+    pub(super) fn take(&mut self, event: &EventKind) -> bool {
+        match *event {
+            EventKind::FaultBegan { fault } => drop(self.faults.insert(fault, BTreeSet::new())),
+            EventKind::FaultHits { fault, victim } => drop(self.faults.entry(fault).or_default().insert(victim)),
+            // One that harms nobody is an operator's step.
+            EventKind::FaultEnded { fault } => return self.faults.remove(&fault).is_some_and(|hit| !hit.is_empty()),
+            EventKind::NodeDown { node, .. } => drop(self.down.insert(node)),
+            EventKind::NodeUp { node } => drop(self.down.remove(&node)),
+            EventKind::SyncedDataLost { node } => {
+                self.lacking.retain(|(of, _)| *of != node);
+                self.lacking.insert((node, None));
+            }
+            EventKind::Observed { node, observation: Observation::Whole { group, .. } } => {
+                return self.lacking.contains(&(node, None)) && self.lacking.insert((node, Some(group)));
+            }
+            _ => return false,
+        }
+        !matches!(event, EventKind::FaultBegan { .. })
+    }
+}
+
+/// One queue since things were last changed from outside.
+#[derive(Default)]
+struct Queue {
+    /// The newest, with the index that they count from.
+    voters: (u64, Vec<NodeId>),
+    /// Those that are to keep it going: all voters of that time, and which of them are well.
+    trusted: Option<(Vec<NodeId>, Vec<NodeId>)>,
+    /// The first publish since the last commit.
+    waiting: Option<Position>,
+}
+
+/// How many commits were awaited, and the first queue that stood still for longer than `bound` (virtual nanoseconds).
+pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
+    let answered = answered_by_exchanges(ledger, bound);
+    let mut health = Health::default();
+    let mut queues: BTreeMap<GroupId, Queue> = BTreeMap::new();
+    let (mut changed, mut checked) = (0, 0);
+    // Those whose node has run since they were opened: a client may go on publishing to a process that is gone.
+    let mut connected: BTreeMap<ChannelId, NodeId> = BTreeMap::new();
+    // No queue can have stood still for long enough before.
+    let mut look_at = 0;
+    for (at, event) in ledger.history.events.iter().enumerate() {
+        // Before the event is taken in: what ends a standstill does not excuse it.
+        if event.at.0 > look_at {
+            let waiting = queues.values().filter_map(|queue| queue.waiting).min();
+            look_at = waiting.map_or(event.at.0, |since| ledger.time(since).0).saturating_add(bound);
+            let stands = |(group, queue): (&GroupId, &Queue)| queue.stands(ledger, *group, event.at.0, bound, changed);
+            if let Some((since, sentence)) = queues.iter().find_map(stands) {
+                return (checked, Some(Witness { sentence, events: vec![changed, since, at] }));
+            }
+        }
+        if health.take(&event.kind) {
+            changed = at;
+            queues.values_mut().for_each(|queue| (queue.trusted, queue.waiting) = (None, None));
+        }
+        match &event.kind {
+            EventKind::Observed { node, observation } => match observation {
+                Observation::Members { group, index, voters, .. } if *group != GroupId::META => {
+                    let queue = queues.entry(*group).or_default();
+                    if queue.voters.1.is_empty() || index.0 > queue.voters.0 {
+                        queue.voters = (index.0, voters.to_vec());
+                        if event.at.0 <= ledger.time(changed).0.saturating_add(UNNOTICED) {
+                            (queue.trusted, queue.waiting) = (None, None);
+                        }
+                    }
+                }
+                Observation::Committed { group, .. } if health.is_well(*node, *group) => {
+                    if let Some(queue) = queues.get_mut(group) {
+                        checked += u64::from(queue.waiting.take().is_some());
+                    }
+                }
+                Observation::GroupClosed { group } => drop(queues.remove(group)),
+                _ => {}
+            },
+            EventKind::ChannelOpened { channel, node, .. } => drop(connected.insert(*channel, *node)),
+            EventKind::NodeDown { node, .. } => connected.retain(|_, to| to != node),
+            EventKind::Publish { queue, channel, .. } if connected.contains_key(channel) && !answered.contains(&at) => {
+                let Some(through) = ledger.channels.get(channel) else { continue };
+                let Some(group) = group_of(ledger, *queue) else { continue };
+                let Some(queue) = queues.get_mut(&group) else { continue };
+                let client = Victim::Client(through.client);
+                if health.is_well(through.node, group) && !health.harms(client) {
+                    queue.trust(&health, group);
+                    queue.waiting = queue.waiting.or(Some(at).filter(|at| !ledger.among_gaps(*at)));
+                }
+            }
+            _ => {}
+        }
+    }
+    (checked, None)
+}
+
+/// Publishes to an exchange that were confirmed or returned in time: their queue may not have been bound.
+fn answered_by_exchanges(ledger: &Ledger<'_>, bound: u64) -> BTreeSet<Position> {
+    let in_time = |attempt: &&Attempt| match attempt.outcome {
+        Some((PublishOutcome::Confirmed | PublishOutcome::Returned, at)) => {
+            ledger.time(at).since(ledger.time(attempt.published)).0 <= bound
+        }
+        _ => false,
+    };
+    ledger
+        .attempts
+        .iter()
+        .filter(|attempt| attempt.exchange.is_some())
+        .filter(in_time)
+        .map(|attempt| attempt.published)
+        .collect()
+}
+
+impl Queue {
+    /// Since which publish it has stood still for longer than `bound` at `now`, and that in words.
+    fn stands(
+        &self,
+        ledger: &Ledger<'_>,
+        group: GroupId,
+        now: u64,
+        bound: u64,
+        changed: Position,
+    ) -> Option<(Position, String)> {
+        let since = self.waiting.filter(|since| now > ledger.time(*since).0.saturating_add(bound))?;
+        let (voters, well) = self.trusted.as_ref().filter(|(voters, well)| well.len() * 2 > voters.len())?;
+        let sentence = format!(
+            "{} committed nothing for {} after {} had published to it at {}, although {} of its voters ({}) were well \
+             and no fault had begun or ended since {}",
+            ledger.group(group),
+            seconds(bound),
+            publisher(ledger, since),
+            ledger.clock(since),
+            nodes(well),
+            nodes(voters),
+            ledger.clock(changed)
+        );
+        Some((since, sentence))
+    }
+
+    fn trust(&mut self, health: &Health, group: GroupId) {
+        let voters = &self.voters.1;
+        self.trusted.get_or_insert_with(|| {
+            (voters.clone(), voters.iter().copied().filter(|node| health.is_well(*node, group)).collect())
+        });
+    }
+}
+
+fn group_of(ledger: &Ledger<'_>, queue: QueueId) -> Option<GroupId> {
+    let name = ledger.queue(queue);
+    ledger.groups.iter().rev().find(|(_, of)| **of == name).map(|(group, _)| *group)
+}
+
+fn publisher(ledger: &Ledger<'_>, published: Position) -> String {
+    match ledger.history.events[published].kind {
+        EventKind::Publish { channel, .. } => ledger.client(channel),
+        _ => "a client".to_owned(),
+    }
+}

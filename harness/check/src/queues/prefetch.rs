@@ -1,0 +1,147 @@
+//! `prefetch`: a consumer never holds more unsettled deliveries than it asked for (AMQP 0-9-1, `basic.qos`).
+//!
+//! A delivery counts from its receipt until its settle is handed to the socket: the broker hears of the settle later,
+//! so a correct broker is always below this count's limit. What the broker took back without the client's knowing (its
+//! node was given up as lost) counts until the client settles it, for the client holds it. Answers to gets do not
+//! count. Several consumers of one queue on one channel are judged by the sum of their limits, and all of a channel by
+//! the limit that they share, if there is one. A consumer whose cancel was answered gets nothing any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{ChannelId, EventKind, QueueId, Settle};
+
+use crate::evidence::{
+    ledger::{Ledger, Position, Sighting},
+    verdict::{Judgement, Witness},
+};
+
+const UNIT: &str = "limited deliveries";
+
+pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
+    let mut limits: BTreeMap<(ChannelId, QueueId), u64> = BTreeMap::new();
+    let mut without_acks: BTreeSet<(ChannelId, QueueId)> = BTreeSet::new();
+    // Of a limit for all consumers of a channel, the highest: the broker may hear late of a lower one.
+    let mut shared: BTreeMap<ChannelId, u64> = BTreeMap::new();
+    let mut held: BTreeMap<ChannelId, BTreeMap<u64, usize>> = BTreeMap::new();
+    let mut outstanding: BTreeMap<(ChannelId, QueueId), u64> = BTreeMap::new();
+    // Only of a simulation is it known that a channel has one consumer of a queue at most.
+    let mut cancelled: BTreeMap<(ChannelId, QueueId), Position> = BTreeMap::new();
+    let mut checked = 0;
+    let mut next = 0;
+    for (at, event) in ledger.outside_events() {
+        match event.kind {
+            EventKind::SharedPrefetch { channel, prefetch } => {
+                let highest = shared.entry(channel).or_insert(0);
+                *highest = limit(prefetch).max(*highest);
+            }
+            EventKind::Subscribe { channel, queue, prefetch, no_ack } => {
+                cancelled.remove(&(channel, queue));
+                let entry = limits.entry((channel, queue)).or_insert(0);
+                *entry = entry.saturating_add(if no_ack { u64::MAX } else { limit(prefetch) });
+                if no_ack {
+                    without_acks.insert((channel, queue));
+                }
+            }
+            EventKind::Deliver { channel, queue, delivery } => {
+                let sighting = advance(ledger, &mut next, at);
+                if let Some(&ended) = cancelled.get(&(channel, queue)).filter(|_| !ledger.groups.is_empty()) {
+                    return Judgement::violated(checked, UNIT, after_its_end(ledger, sighting, ended));
+                }
+                let own = limits.get(&(channel, queue)).copied().unwrap_or(u64::MAX);
+                let together = shared.get(&channel).copied().unwrap_or(u64::MAX);
+                if own.min(together) == u64::MAX || without_acks.contains(&(channel, queue)) {
+                    continue;
+                }
+                checked += 1;
+                let tags = held.entry(channel).or_default();
+                tags.insert(delivery.tag, sighting);
+                let count = outstanding.entry((channel, queue)).or_insert(0);
+                *count += 1;
+                let all = tags.len() as u64 > together;
+                if !all && *count <= own {
+                    continue;
+                }
+                let holding = tags.values().map(|&index| &ledger.sightings[index]);
+                let holding: Vec<&Sighting> = holding.filter(|sighting| all || sighting.queue == queue).collect();
+                let (limit, of, consumers) = match all {
+                    true => (together, String::new(), " for all its consumers"),
+                    false => (own, format!(" of {}", ledger.queue(queue)), ""),
+                };
+                if holding.len() as u64 > limit {
+                    let sentence = format!(
+                        "{} held {} unsettled messages{of} on channel {} at {}, with a prefetch of {limit}{consumers}",
+                        ledger.client(channel),
+                        holding.len(),
+                        channel.0,
+                        ledger.clock(at)
+                    );
+                    let events = holding.iter().map(|sighting| sighting.received).collect();
+                    return Judgement::violated(checked, UNIT, Witness { sentence, events });
+                }
+            }
+            EventKind::GetReply { delivery: Some(_), .. } => {
+                advance(ledger, &mut next, at);
+            }
+            EventKind::Settle { channel, tag, settle } => {
+                let Some(tags) = held.get_mut(&channel) else { continue };
+                for settled in take(tags, tag, settle) {
+                    if let Some(count) = outstanding.get_mut(&(channel, ledger.sightings[settled].queue)) {
+                        *count -= 1;
+                    }
+                }
+            }
+            // What a cancelled consumer still holds is no concern of the next one's.
+            EventKind::Unsubscribed { channel, queue } => {
+                cancelled.insert((channel, queue), at);
+                limits.remove(&(channel, queue));
+                outstanding.remove(&(channel, queue));
+                if let Some(tags) = held.get_mut(&channel) {
+                    tags.retain(|_, index| ledger.sightings[*index].queue != queue);
+                }
+            }
+            EventKind::ChannelLost { channel, .. } => {
+                held.remove(&channel);
+            }
+            _ => {}
+        }
+    }
+    Judgement::holds(checked, UNIT)
+}
+
+fn after_its_end(ledger: &Ledger<'_>, sighting: usize, ended: Position) -> Witness {
+    let Sighting { channel, queue, received, .. } = ledger.sightings[sighting];
+    let sentence = format!(
+        "{} received a message of {} on channel {} at {}, although its consumer had ended at {}",
+        ledger.client(channel),
+        ledger.queue(queue),
+        channel.0,
+        ledger.clock(received),
+        ledger.clock(ended)
+    );
+    Witness { sentence, events: vec![ended, received] }
+}
+
+/// 0 is unlimited.
+fn limit(prefetch: u16) -> u64 {
+    if prefetch == 0 { u64::MAX } else { prefetch.into() }
+}
+
+/// The index of the sighting received at `at`; sightings are in order of receipt.
+fn advance(ledger: &Ledger<'_>, next: &mut usize, at: usize) -> usize {
+    debug_assert_eq!(ledger.sightings[*next].received, at, "every delivery has its sighting");
+    *next += 1;
+    *next - 1
+}
+
+/// Removes what a settle covers. Tag 0 with `multiple` is everything (AMQP 0-9-1, `basic.ack`).
+pub(crate) fn take<T>(tags: &mut BTreeMap<u64, T>, tag: u64, settle: Settle) -> Vec<T> {
+    let multiple = match settle {
+        Settle::Ack { multiple } | Settle::Nack { multiple, .. } => multiple,
+        Settle::Reject { .. } => false,
+    };
+    if !multiple {
+        return tags.remove(&tag).into_iter().collect();
+    }
+    let rest = if tag == 0 { BTreeMap::new() } else { tags.split_off(&tag.saturating_add(1)) };
+    std::mem::replace(tags, rest).into_values().collect()
+}

@@ -1,0 +1,65 @@
+//! Part of `confirm-protocol`, from inside: while nothing is wrong, a publish is nacked only by a queue that is full.
+//!
+//! Not judged: what may have met a fault, the end of a queue, or a snapshot in place of the entry that decided it.
+
+use std::collections::BTreeMap;
+
+use ferret_history::PublishOutcome;
+use warren_platform::{NodeId, Observation};
+
+use crate::{
+    evidence::{
+        ledger::{Attempt, Ledger, Position},
+        verdict::Witness,
+    },
+    queues::length::when_full,
+};
+
+/// So long after a fault a node may still not know what became of a publish, and after a queue was declared anew it may
+/// send one to the old queue, in virtual nanoseconds.
+const AFTERMATH: u64 = 2_000_000_000;
+
+pub(crate) fn refused_in_vain(ledger: &Ledger<'_>) -> Option<Witness> {
+    let is_nacked = |attempt: &Attempt| matches!(attempt.outcome, Some((PublishOutcome::Nacked, _)));
+    let tapes = &ledger.tape().queues;
+    let known = !tapes.is_empty() && tapes.values().all(|tape| tape.whole && tape.broken.is_none());
+    if !known || !ledger.wiped.is_empty() || !ledger.attempts.iter().any(is_nacked) {
+        return None;
+    }
+    let full = when_full(ledger);
+    let mut snapshots: BTreeMap<NodeId, Vec<Position>> = BTreeMap::new();
+    for (at, node, observation) in ledger.observations() {
+        if matches!(observation, Observation::SnapshotInstalled { .. }) {
+            snapshots.entry(node).or_default().push(at);
+        }
+    }
+    ledger.attempts.chunk_by(|one, other| one.published == other.published).find_map(|copies| {
+        let attempt = &copies[0];
+        let Some((PublishOutcome::Nacked, nacked)) = attempt.outcome else { return None };
+        if ledger.among_gaps(attempt.published) {
+            return None;
+        }
+        let meanwhile = |all: Option<&Vec<Position>>| {
+            let all = all.map_or(&[][..], Vec::as_slice);
+            all.get(all.partition_point(|at| *at < attempt.published)).is_some_and(|at| *at < nacked)
+        };
+        let since = ledger.time(attempt.published).0.saturating_sub(AFTERMATH);
+        let before = ledger.history.events.partition_point(|event| event.at.0 < since);
+        let may_refuse = |copy: &Attempt| {
+            meanwhile(full.get(&ledger.queue(copy.queue))) || !ledger.topology.has_way(copy, before, nacked)
+        };
+        let node = ledger.channels.get(&attempt.channel)?.node;
+        let explained = copies.iter().filter(|copy| !copy.letter).any(may_refuse)
+            || meanwhile(snapshots.get(&node))
+            || ledger.calm().disturbed(since, ledger.time(nacked).0);
+        (!explained).then(|| Witness {
+            sentence: format!(
+                "{} was nacked at {}, although nothing was wrong and {} had room for it",
+                ledger.message(attempt.id),
+                ledger.clock(nacked),
+                ledger.queue(attempt.queue)
+            ),
+            events: vec![attempt.published, nacked],
+        })
+    })
+}

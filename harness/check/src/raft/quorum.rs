@@ -1,0 +1,277 @@
+//! `quorum`: who decides, and whether enough of them did.
+//!
+//! Each node counts by the members that it told of last. When a commit index is heard of that no node had reached
+//! before, a majority of the voters that this node counts by must have the entry in their logs (Ongaro and Ousterhout,
+//! "In Search of an Understandable Consensus Algorithm", 5.3). Replicas that count by the members of one index count
+//! by the same ones. A leader begins no change of members while its log holds one that it has not applied: then two
+//! majorities need not meet (Ongaro, "Consensus: Bridging Theory and Practice", 4.1). An operator who is told that a
+//! node votes, or no longer does, is told the truth: some member counts by that, or did since it was asked for.
+
+use std::collections::{BTreeMap, BTreeSet, btree_map::Entry as Slot};
+
+use ferret_history::EventKind;
+use warren_platform::{GroupId, NodeId, Observation};
+
+use crate::{
+    evidence::{
+        ledger::{Ledger, Position},
+        verdict::{Judgement, Witness, nodes},
+    },
+    raft::logs::Logs,
+};
+
+const UNIT: &str = "steps of commit indexes and members";
+
+/// Voters and learners, as one node told of them.
+type Members<'h> = [&'h [NodeId]; 2];
+
+/// So long after a queue was deleted and declared again, an operator may still hear of the one before, in virtual
+/// nanoseconds.
+const ANSWER_MAX: u64 = 10_000_000_000;
+
+#[derive(Default)]
+struct Quorum<'h> {
+    logs: Logs,
+    /// By whom each node counts, and since when.
+    counted: BTreeMap<(NodeId, GroupId), (&'h [NodeId], Position)>,
+    /// All voters that members of a group have ever counted by, in order of time.
+    voters: BTreeMap<GroupId, Vec<(Position, &'h [NodeId])>>,
+    /// The members from an index on, who told of them first, and when.
+    agreed: BTreeMap<(GroupId, u64), (Members<'h>, NodeId, Position)>,
+    committed: BTreeMap<GroupId, u64>,
+    /// Groups that somebody has closed: if the queue was deleted, its logs are gone.
+    closed: BTreeSet<GroupId>,
+    applied: BTreeMap<(NodeId, GroupId), u64>,
+    /// Changes of members by index and term, and when a leader began them.
+    begun: BTreeMap<GroupId, BTreeMap<(u64, u64), Position>>,
+    /// Nodes whose disk lost what it had synced, and that have not read it since.
+    damaged: BTreeSet<NodeId>,
+    /// Up to where a node once had a log that its disk may have forgotten: its leader may count by what it heard then.
+    forgotten: BTreeMap<(NodeId, GroupId), u64>,
+    /// The latest group of each queue.
+    groups: BTreeMap<&'h str, GroupId>,
+    /// When a queue was there anew, after it had been deleted.
+    renewed: BTreeMap<&'h str, Position>,
+    checked: u64,
+}
+
+pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
+    let mut quorum = Quorum::default();
+    for (at, event) in ledger.history.events.iter().enumerate() {
+        let (node, observation) = match &event.kind {
+            EventKind::Observed { node, observation } => (*node, observation),
+            EventKind::SyncedDataLost { node } => {
+                quorum.damaged.insert(*node);
+                continue;
+            }
+            // A process knows what it has read until it ends.
+            EventKind::NodeUp { node } => {
+                quorum.start(*node);
+                continue;
+            }
+            &EventKind::VoterChanged { queue, node, votes } => {
+                match quorum.confirm_voter(ledger, &ledger.queue(queue), (node, votes), at) {
+                    Some(witness) => return Judgement::violated(quorum.checked, UNIT, witness),
+                    None => continue,
+                }
+            }
+            _ => continue,
+        };
+        quorum.logs.observe(node, observation);
+        if let Some(witness) = quorum.see(ledger, node, observation, at) {
+            return Judgement::violated(quorum.checked, UNIT, witness);
+        }
+    }
+    Judgement::holds(quorum.checked, UNIT)
+}
+
+/// When the operator was sent off who has the answer at `at`: the step ends with it, and comes next in the history.
+fn asked(ledger: &Ledger<'_>, at: Position) -> Position {
+    let events = &ledger.history.events;
+    let Some(EventKind::FaultEnded { fault }) = events.get(at + 1).map(|event| &event.kind) else { return at };
+    events[..at].iter().rposition(|event| event.kind == EventKind::FaultBegan { fault: *fault }).unwrap_or(at)
+}
+
+impl<'h> Quorum<'h> {
+    fn start(&mut self, node: NodeId) {
+        if self.damaged.remove(&node) {
+            for (group, log) in self.logs.of_node(node) {
+                let had = self.forgotten.entry((node, group)).or_insert(0);
+                *had = (*had).max(log.last());
+            }
+        }
+    }
+
+    fn see(
+        &mut self,
+        ledger: &Ledger<'h>,
+        node: NodeId,
+        observation: &'h Observation,
+        at: Position,
+    ) -> Option<Witness> {
+        match *observation {
+            Observation::GroupOpened { group, ref queue } => {
+                if self.groups.insert(queue, group).is_some_and(|before| before != group) {
+                    self.renewed.insert(queue, at);
+                }
+                None
+            }
+            Observation::Members { group, index, ref voters, ref learners } => {
+                self.counted.insert((node, group), (voters, at));
+                self.voters.entry(group).or_default().push((at, voters));
+                self.applied.insert((node, group), index.0);
+                self.agree(ledger, (group, index.0), [voters, learners], node, at)
+            }
+            Observation::Committed { group, index, term } => self.commit(ledger, node, group, (index.0, term.0), at),
+            Observation::Applied { group, index, .. } => {
+                self.applied.insert((node, group), index.0);
+                None
+            }
+            Observation::ChangeBegan { group, index, term } => self.begin(ledger, node, group, (index.0, term.0), at),
+            Observation::GroupClosed { group } => {
+                self.closed.insert(group);
+                self.counted.remove(&(node, group));
+                None
+            }
+            Observation::Whole { group, .. } => {
+                self.forgotten.remove(&(node, group));
+                None
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether anybody counts as an operator was told.
+    fn confirm_voter(
+        &mut self,
+        ledger: &Ledger<'h>,
+        queue: &str,
+        (node, votes): (NodeId, bool),
+        at: Position,
+    ) -> Option<Witness> {
+        let group = *self.groups.get(queue)?;
+        // The answer may be of the queue that had the name before.
+        let renewed = self.renewed.get(queue).map(|renewed| ledger.time(at).0 - ledger.time(*renewed).0);
+        if self.closed.contains(&group) && ledger.is_deleted(group) || renewed.is_some_and(|since| since < ANSWER_MAX) {
+            return None;
+        }
+        self.checked += 1;
+        let now = self.counted.iter().filter(|((_, of), _)| *of == group).map(|(_, (voters, _))| *voters);
+        // The answer may have been on its way while another operator changed the same again.
+        let asked = asked(ledger, at);
+        let since = self.voters.get(&group).into_iter().flatten().rev();
+        let since = since.take_while(|(told, _)| *told > asked).map(|(_, voters)| *voters);
+        if now.chain(since).any(|voters| voters.contains(&node) == votes) {
+            return None;
+        }
+        let state = if votes { "votes" } else { "no longer votes" };
+        let sentence = format!(
+            "an operator had the answer at {} that {node} {state} in {queue}, but no member counts by that",
+            ledger.clock(at)
+        );
+        Some(Witness { sentence, events: vec![at] })
+    }
+
+    fn agree(
+        &mut self,
+        ledger: &Ledger<'h>,
+        from: (GroupId, u64),
+        members: Members<'h>,
+        node: NodeId,
+        at: Position,
+    ) -> Option<Witness> {
+        let known = match self.agreed.entry(from) {
+            Slot::Vacant(slot) => {
+                slot.insert((members, node, at));
+                return None;
+            }
+            Slot::Occupied(slot) => *slot.get(),
+        };
+        self.checked += 1;
+        let (expected, first, since) = known;
+        if expected == members {
+            return None;
+        }
+        let told =
+            |[voters, learners]: [&[NodeId]; 2]| format!("voters {}, learners {}", nodes(voters), nodes(learners));
+        let sentence = format!(
+            "from entry {} of {} on {first} counted by {} at {}, but {node} by {} at {}",
+            from.1,
+            ledger.group(from.0),
+            told(expected),
+            ledger.clock(since),
+            told(members),
+            ledger.clock(at)
+        );
+        Some(Witness { sentence, events: vec![since, at] })
+    }
+
+    fn commit(
+        &mut self,
+        ledger: &Ledger<'h>,
+        node: NodeId,
+        group: GroupId,
+        (index, term): (u64, u64),
+        at: Position,
+    ) -> Option<Witness> {
+        if self.closed.contains(&group) && ledger.is_deleted(group) {
+            return None;
+        }
+        let &(voters, since) = self.counted.get(&(node, group))?;
+        let highest = self.committed.entry(group).or_insert(0);
+        if index <= *highest {
+            return None;
+        }
+        *highest = index;
+        self.checked += 1;
+        // A log that this history does not know for certain may have it; one that its disk forgot may have had it.
+        let lacks = |voter: &&NodeId| {
+            let had = self.forgotten.get(&(**voter, group)).is_some_and(|had| index <= *had);
+            let log = self.logs.of(**voter, group);
+            let other = log.get(index).is_some_and(|entry| entry.term != term);
+            !had && (log.ends_before(index) || other)
+        };
+        let lacking: Vec<NodeId> = voters.iter().filter(lacks).copied().collect();
+        if (voters.len() - lacking.len()) * 2 > voters.len() || ledger.among_gaps(at) {
+            return None;
+        }
+        let sentence = format!(
+            "{node} counted entry {index} of {} as committed at {}, but of its voters {} no majority had it: {} lacked it",
+            ledger.group(group),
+            ledger.clock(at),
+            nodes(voters),
+            nodes(&lacking)
+        );
+        Some(Witness { sentence, events: vec![since, at] })
+    }
+
+    fn begin(
+        &mut self,
+        ledger: &Ledger<'h>,
+        node: NodeId,
+        group: GroupId,
+        (index, term): (u64, u64),
+        at: Position,
+    ) -> Option<Witness> {
+        let applied = self.applied.get(&(node, group)).copied().unwrap_or(0);
+        let begun = self.begun.entry(group).or_default();
+        let log = self.logs.of(node, group);
+        // A leader tells of its change before it tells that the entry joined its log.
+        let pending = begun
+            .range((applied + 1, 0)..(index, 0))
+            .find(|((earlier, of), _)| *of == term || log.get(*earlier).is_some_and(|entry| entry.term == *of));
+        self.checked += 1;
+        let witness = pending.map(|(&(earlier, _), &since)| Witness {
+            sentence: format!(
+                "{node} began a change of the members of {} (entry {index}) at {}, while another one (entry {earlier}, \
+                 begun at {}) was in its log and not applied",
+                ledger.group(group),
+                ledger.clock(at),
+                ledger.clock(since)
+            ),
+            events: vec![since, at],
+        });
+        begun.insert((index, term), at);
+        witness
+    }
+}

@@ -1,0 +1,307 @@
+//! What clients are owed whenever nothing is wrong: their connections, their messages, an open door.
+
+use Invariant::Liveness;
+use ferret_history::{Change, ChangeId, ChangeOutcome};
+use ferret_reports::InvariantVerdict;
+use warren_platform::Observation;
+
+use super::*;
+
+/// The client's channel that is channel 7 of n1.
+const CHANNEL: ChannelId = ChannelId(9);
+
+/// n1 leads; con-1 consumes on channel 7 of n1, which is its own channel 9, and `entries` follow.
+fn consuming(entries: &[&[Observation]]) -> Story {
+    let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
+    let consumer = Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: None };
+    let story =
+        story().tell(N1, opened()).tell(N1, leader(1)).tell(N1, told).opened(2, CHANNEL, N1).subscribe(CHANNEL, 0);
+    let attached: &[Observation] = &[consumer];
+    let entries = [&[attached], entries].concat();
+    told_by(told_by(told_by(story, N2, &entries), N3, &entries), N1, &entries)
+}
+
+fn given(message: u64) -> Observation {
+    assigned(message, 7, Some(1), 0)
+}
+
+fn sent(story: Story, message: u64, tag: u64) -> Story {
+    story.put(m(message)).tell(N1, delivered(message, 7, 0, tag)).fresh(CHANNEL, m(message)).ack(CHANNEL, tag)
+}
+
+/// The run is healed and drained; what was held is settled at last.
+fn end(story: Story) -> Story {
+    story.healed().wait(20).drained()
+}
+
+#[test]
+fn a_message_that_is_given_to_a_consumer_and_not_sent_to_it_is_reported() {
+    let two = || consuming(&[&[enqueued(2), given(1), given(2)]]);
+    // A later one was sent.
+    end(sent(two(), 2, 1)).rejected(Liveness, "but n1 never sent it, although it sent message 2");
+    // None was, and the channel lives on.
+    end(two()).rejected(Liveness, "but n1 never sent it, and the channel lived on");
+    let both = |story: Story| {
+        let story = sent(sent(story, 1, 1), 2, 2);
+        [N1, N2, N3].into_iter().fold(story, |story, node| {
+            story.tell(node, settled(1)).tell(node, settled(2)).tell(node, applied(3, 1, 3, 3))
+        })
+    };
+    end(both(two())).accepted(Liveness);
+    // The client was gone before it can have been sent.
+    end(two().lost(CHANNEL)).is(Liveness, InvariantVerdict::Holds);
+}
+
+#[test]
+fn a_message_that_was_sent_before_another_and_did_not_arrive_is_reported() {
+    let story = || consuming(&[&[enqueued(2), given(1), given(2)]]).put(m(1)).tell(N1, delivered(1, 7, 0, 1));
+    let lost = |mut story: Story| {
+        story.tags.insert(CHANNEL, 1);
+        story.put(m(2)).tell(N1, delivered(2, 7, 0, 2)).fresh(CHANNEL, m(2)).lost(CHANNEL)
+    };
+    end(lost(story())).rejected(Liveness, "it never arrived, although tag 2, sent after it, did");
+    end(lost(story().fresh(CHANNEL, m(1)))).accepted(Liveness);
+}
+
+#[test]
+fn what_a_consumer_of_a_node_s_life_before_was_given_is_not_owed_to_a_channel_of_the_same_number() {
+    let attach = || Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: None };
+    let detach = || Observation::ConsumerDetached { group: GROUP, owner: N1, channel: 7, consumer: 1 };
+    let then = |attached_before: bool| {
+        let entry = |story: Story, index, facts: &[Observation]| {
+            let story = facts.iter().fold(story, |story, fact| story.tell(N2, fact.clone()));
+            story.tell(N2, applied(index, 1, index, index))
+        };
+        let mut story = story().tell(N2, opened()).tell(N2, leader(1));
+        if attached_before {
+            story = entry(story, 1, &[attach()]);
+        }
+        let told = Observation::ChannelOpened { channel: 7, client: "con-1:52".to_owned() };
+        story = story.down(N1, NodeDown::Killed).up(N1).wait(9).tell(N1, told).opened(2, CHANNEL, N1);
+        story = story.subscribe(CHANNEL, 0);
+        if !attached_before {
+            story = entry(story, 1, &[attach()]);
+        }
+        story = entry(story.put(m(1)).put(m(2)), 2, &[enqueued(1), given(1)]);
+        let again = assigned(1, 7, Some(1), 1);
+        story = entry(story, 3, &[enqueued(2), detach(), requeued(1), attach(), again, given(2)]);
+        story = story.tell(N1, delivered(1, 7, 1, 1)).again(CHANNEL, m(1)).ack(CHANNEL, 1);
+        story = story.tell(N1, delivered(2, 7, 0, 2)).fresh(CHANNEL, m(2)).ack(CHANNEL, 2);
+        story = entry(story, 4, &[settled(1), settled(2)]);
+        let everywhere = [N1, N3].into_iter().flat_map(|node| (1..=4).map(move |index| (node, index)));
+        end(everywhere.fold(story, |story, (node, index)| story.tell(node, applied(index, 1, index, index))))
+    };
+    then(false).rejected(Liveness, "message 1 of orders was given to con-1");
+    then(true).accepted(Liveness);
+}
+
+#[test]
+fn a_connection_that_is_lost_without_a_fault_is_reported() {
+    let lost = |story: Story| story.lost_by(CHANNEL, "end of stream");
+    end(lost(consuming(&[]))).rejected(Liveness, "con-1 lost channel 9 to n1");
+    end(consuming(&[]).lost_by(CHANNEL, "done consuming")).accepted(Liveness);
+    let hit = |victim| end(lost(consuming(&[]).hit(&[victim]).over().wait(3)));
+    hit(Victim::Node(N1)).accepted(Liveness);
+    hit(Victim::Client(ClientId(2))).accepted(Liveness);
+    hit(Victim::Node(N2)).rejected(Liveness, "(end of stream), although no fault had touched either");
+    // The node says itself that it is not alone.
+    let leaderless = |story: Story| end(story.lost_by(CHANNEL, "541 - a queue has no leader within reach"));
+    leaderless(consuming(&[]).hit(&[Victim::Node(N2), Victim::Node(N3)]).over().wait(3)).accepted(Liveness);
+    leaderless(consuming(&[])).rejected(Liveness, "touched anybody");
+    // Its node's end is the cause.
+    end(lost(consuming(&[]).down(N1, NodeDown::Killed).up(N1).tell(N1, leader(2)))).accepted(Liveness);
+}
+
+#[test]
+fn a_node_may_send_clients_away_for_lack_of_room_only_if_it_is_behind() {
+    let sent_away = || consuming(&[]).lost_by(CHANNEL, "320 - this node's disk has no room to catch up with a queue");
+    end(sent_away().tell(N1, snapshot(1, 1, 7))).accepted(Liveness);
+    end(sent_away().tell(N2, snapshot(1, 1, 7))).rejected(Liveness, "although no fault had touched either");
+}
+
+#[test]
+fn no_fault_makes_a_delivery_tag_unknown() {
+    let closed = |reason| end(consuming(&[]).hit(&[Victim::Node(N1)]).over().lost_by(CHANNEL, reason));
+    closed("406 - unknown delivery tag 3").rejected(Liveness, "settled only what it held");
+    closed("end of stream").accepted(Liveness);
+}
+
+#[test]
+fn a_commit_is_answered_once_its_settle_is_applied() {
+    let acked = || sent(consuming(&[&[enqueued(1), given(1)]]), 1, 1);
+    let applies = |story: Story| story.tell(N1, settled(1)).tell(N1, applied(3, 1, 3, 3));
+    let committed = EventKind::SettleCommitted { channel: CHANNEL, tag: 1 };
+    applies(acked()).event(committed.clone()).accepted(Invariant::SettleApplied);
+    applies(acked().event(committed)).rejected(Invariant::SettleApplied, "had not applied that yet");
+}
+
+#[test]
+fn a_consumer_that_has_ended_gets_nothing() {
+    let ended = || consuming(&[]).put(m(1)).event(EventKind::Unsubscribed { channel: CHANNEL, queue: ORDERS });
+    ended().fresh(CHANNEL, m(1)).rejected(Invariant::Prefetch, "its consumer had ended");
+    ended().subscribe(CHANNEL, 5).fresh(CHANNEL, m(1)).accepted(Invariant::Prefetch);
+}
+
+#[test]
+fn a_queue_for_one_active_consumer_serves_somebody_if_all_have_credit() {
+    let waiting = |prefetch| {
+        let other = Observation::ConsumerAttached { group: GROUP, owner: N2, channel: 8, consumer: 1, prefetch };
+        let mut story = consuming(&[&[other], &[enqueued(1)], &[Observation::QueueEnded { group: GROUP }]]);
+        story.history.rules = vec![ferret_history::QueueRules { single_active: true, ..Default::default() }];
+        end(story.lost(CHANNEL))
+    };
+    waiting(Some(1)).rejected(Liveness, "yet it was not given it");
+    waiting(Some(0)).accepted(Liveness);
+}
+
+#[test]
+fn a_get_without_acks_may_lose_its_answer_to_a_snapshot_and_to_nothing_else() {
+    let closed = |story: Story| end(story.lost_by(CHANNEL, "405 - queue 'orders' may have answered with a message"));
+    closed(consuming(&[]).tell(N1, snapshot(1, 1, 1))).accepted(Liveness);
+    closed(consuming(&[]).tell(N1, snapshot(1, 1, 1)).wait(6)).rejected(Liveness, "although no fault had touched");
+    closed(consuming(&[]).tell(N2, snapshot(1, 1, 1))).rejected(Liveness, "although no fault had touched");
+}
+
+#[test]
+fn an_answer_that_never_came_is_explained_by_any_fault_and_by_nothing_else() {
+    let in_vain = |story: Story| {
+        let story = story.publish(m(1)).wait(6).outcome(m(1), PublishOutcome::Unknown);
+        end(story.lost_by(PUB, "no outcome within 6s"))
+    };
+    in_vain(consuming(&[])).rejected(Liveness, "pub-1 lost channel 0 to n1");
+    in_vain(consuming(&[]).hit(&[Victim::Node(N3)]).over()).accepted(Liveness);
+}
+
+#[test]
+fn a_publisher_that_was_held_back_until_a_moment_ago_has_not_waited_in_vain() {
+    let in_vain = |held, free| {
+        let story = consuming(&[]).publish(m(1)).event(EventKind::Blocked { channel: PUB }).wait(held);
+        let story = story.event(EventKind::Unblocked { channel: PUB }).wait(free);
+        end(story.outcome(m(1), PublishOutcome::Unknown).lost_by(PUB, "no outcome within 7s"))
+    };
+    in_vain(6, 1).accepted(Liveness);
+    in_vain(1, 6).rejected(Liveness, "pub-1 lost channel 0 to n1");
+}
+
+#[test]
+fn a_node_that_runs_and_takes_no_clients_after_the_heal_is_reported() {
+    let drain = |asked: &[NodeId]| {
+        let story = consuming(&[]).lost(CHANNEL).healed().wait(6).event(EventKind::DrainBegan);
+        let knocked = (20..).zip(asked).fold(story, |story, (channel, node)| {
+            let channel = ChannelId(channel);
+            story.opened(3, channel, *node).ask(channel).got_nothing(channel).lost_by(channel, "found empty")
+        });
+        knocked.wait(10).drain_failed()
+    };
+    drain(&[N1, N3]).rejected(Liveness, "n2 ran, and let nobody open a channel from");
+    drain(&[N1, N2, N3]).is(Liveness, InvariantVerdict::Undecided);
+}
+
+#[test]
+fn a_get_without_an_answer_after_the_heal_is_reported() {
+    let drain = |answered: bool| {
+        let story = consuming(&[]).lost(CHANNEL).healed().wait(6).event(EventKind::DrainBegan);
+        let asked = [(20, N1), (21, N2), (22, N3)]
+            .into_iter()
+            .fold(story, |story, (channel, node)| story.opened(3, ChannelId(channel), node).ask(ChannelId(channel)));
+        let told = if answered { asked.got_nothing(ChannelId(20)) } else { asked.wait(5) };
+        let told = told.got_nothing(ChannelId(21)).got_nothing(ChannelId(22));
+        told.lost_by(ChannelId(20), "not found empty yet").wait(10).drain_failed()
+    };
+    drain(false).rejected(Liveness, "con-2 asked orders through n1 for a message");
+    drain(true).is(Liveness, InvariantVerdict::Undecided);
+}
+
+#[test]
+fn a_channel_may_end_with_its_queue_only_where_somebody_deletes_it() {
+    let answer = "404 NOT_FOUND - no queue 'orders' in vhost '/'";
+    end(consuming(&[]).lost_by(CHANNEL, answer)).rejected(Liveness, "con-1 lost channel 9 to n1");
+    let change = Change::DeleteQueue { queue: ORDERS, if_empty: false, if_unused: false };
+    let asked = EventKind::ChangeAsked { id: ChangeId(0), client: ClientId(3), change };
+    let done = EventKind::ChangeAnswered { id: ChangeId(0), outcome: ChangeOutcome::Done };
+    end(consuming(&[]).event(asked).event(done).lost_by(CHANNEL, answer)).accepted(Liveness);
+}
+
+#[test]
+fn under_a_shared_prefetch_only_an_older_message_may_pass_one_that_waits() {
+    let passed = |waits, passes, shared: bool| {
+        let ended = Observation::QueueEnded { group: GROUP };
+        let story = consuming(&[&[enqueued(2), given(waits), given(passes)], &[ended]]);
+        let prefetch = shared.then_some(EventKind::SharedPrefetch { channel: CHANNEL, prefetch: 1 });
+        let story = sent(prefetch.into_iter().fold(story, Story::event), passes, 1);
+        end(story.lost_by(CHANNEL, "done consuming"))
+    };
+    passed(2, 1, true).accepted(Liveness);
+    passed(2, 1, false).rejected(Liveness, "never sent it, although it sent message 1");
+    passed(1, 2, true).rejected(Liveness, "never sent it, although it sent message 2");
+}
+
+#[test]
+fn what_a_deleted_queue_held_is_owed_to_nobody() {
+    end(consuming(&[&[enqueued(1)]])).rejected(Liveness, "yet it was not given it");
+    end(consuming(&[&[enqueued(1), Observation::QueueEnded { group: GROUP }]])).accepted(Liveness);
+}
+
+#[test]
+fn a_message_need_not_be_sent_if_its_queue_is_deleted_before_that_is_due() {
+    let deleted_after = |seconds| {
+        let story = consuming(&[&[enqueued(1), given(1)]]).wait(seconds);
+        let ends = |story: Story, node| {
+            story.tell(node, Observation::QueueEnded { group: GROUP }).tell(node, applied(3, 1, 3, 3))
+        };
+        end([N1, N2, N3].into_iter().fold(story, ends))
+    };
+    deleted_after(1).accepted(Liveness);
+    deleted_after(30).rejected(Liveness, "but n1 never sent it, and the channel lived on");
+}
+
+/// con-1 was given a message, which it keeps, for `seconds`; the broker grants ten.
+fn keeping(seconds: u64) -> Story {
+    let mut story = consuming(&[&[enqueued(1), given(1)]]);
+    story.history.consumer_timeout_ms = Some(10_000);
+    story.put(m(1)).tell(N1, delivered(1, 7, 0, 1)).fresh(CHANNEL, m(1)).wait(seconds)
+}
+
+#[test]
+fn a_client_that_keeps_a_message_is_to_lose_its_channel_and_nobody_else() {
+    const ANSWER: &str = "406 delivery acknowledgement on channel 1 timed out";
+    end(keeping(20)).rejected(Liveness, "kept a message from");
+    end(keeping(11).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
+    // That is no reason for closing another channel later.
+    let other = ChannelId(10);
+    let later = keeping(11).opened(2, other, N1).lost_by(CHANNEL, ANSWER).wait(1).lost_by(other, ANSWER);
+    end(later).rejected(Liveness, "lost channel 10");
+    // It was granted more time than that.
+    end(keeping(2).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault had touched either");
+    // What was acked is no reason. What was not is one from half of that time on: messages take their time to arrive.
+    end(keeping(5).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
+    end(keeping(1).ack(CHANNEL, 1).wait(4).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault");
+}
+
+#[test]
+fn a_message_that_its_queue_has_taken_back_is_kept_from_nobody() {
+    let after = |seconds| {
+        let facts = [
+            Observation::Requeued { group: GROUP, message: 1 },
+            Observation::Revoked { group: GROUP, owner: N1, channel: 7 },
+            Observation::QueueEnded { group: GROUP },
+            applied(3, 1, 3, 3),
+        ];
+        let told = |story, node| facts.iter().fold(story, |story: Story, fact| story.tell(node, fact.clone()));
+        end([N1, N2, N3].into_iter().fold(keeping(seconds), told))
+    };
+    after(5).is(Liveness, InvariantVerdict::Holds);
+    after(20).rejected(Liveness, "kept a message from");
+}
+
+#[test]
+fn the_time_in_which_a_fault_keeps_a_channel_waiting_for_its_queue_is_not_held_against_the_timeout() {
+    const ANSWER: &str = "406 delivery acknowledgement on channel 1 timed out";
+    let (channel, queue) = (CHANNEL, ORDERS);
+    let slow_queue = |story: Story| story.hit(&[Victim::Node(N2), Victim::Node(N3)]).wait(10).over();
+    let subscribed = || keeping(0).event(EventKind::Subscribed { channel, queue });
+    let cancelled = slow_queue(subscribed().wait(8).event(EventKind::Cancel { channel, queue }));
+    let cancelled = cancelled.event(EventKind::Unsubscribed { channel, queue });
+    end(cancelled.lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
+    end(slow_queue(subscribed().wait(8)).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "kept a message from");
+}

@@ -1,0 +1,437 @@
+//! What queues do by themselves: dead letters, time to live, limits, priorities, one active consumer.
+
+use Invariant::*;
+use ferret_history::{Publishing, QueueRules};
+use ferret_reports::InvariantVerdict;
+use warren_platform::{Observation, Reason};
+
+use super::*;
+
+/// The same story, in which `orders` has such rules.
+fn with(rules: QueueRules, mut story: Story) -> Story {
+    story.history.rules = vec![rules, QueueRules::default()];
+    story
+}
+
+/// `orders` gives up to `other`.
+fn letters() -> QueueRules {
+    QueueRules { dead_letters: Some(OTHER), ..QueueRules::default() }
+}
+
+fn given_up(message: u64, reason: Reason) -> Observation {
+    Observation::GivenUp { group: GROUP, message, reason }
+}
+
+fn attached(channel: u64, consumer: u64) -> Observation {
+    Observation::ConsumerAttached { group: GROUP, owner: N1, channel, consumer, prefetch: None }
+}
+
+fn detached(channel: u64, consumer: u64) -> Observation {
+    Observation::ConsumerDetached { group: GROUP, owner: N1, channel, consumer }
+}
+
+impl Story {
+    fn reject(self, channel: ChannelId, tag: u64) -> Self {
+        self.event(EventKind::Settle { channel, tag, settle: Settle::Reject { requeue: false } })
+    }
+
+    /// `message` comes out of `other`, where `orders` had sent it.
+    fn came_dead(mut self, channel: ChannelId, message: MessageId, reason: Reason) -> Self {
+        let delivery = self.delivery(channel, Some(message), false);
+        let got = self.event(EventKind::Deliver { channel, queue: OTHER, delivery });
+        got.event(EventKind::CameDead { channel, from: ORDERS, reason, count: 1 })
+    }
+
+    fn last_round(self) -> Self {
+        self.event(EventKind::DrainBegan)
+    }
+}
+
+/// con-1 gets pub-1/1 and rejects it for good, and its queue gives it up.
+fn rejected_for_good() -> Story {
+    let story = refused().tell(N1, given_up(1, Reason::Rejected));
+    story.tell(N1, applied(2, 1, 2, 2))
+}
+
+fn refused() -> Story {
+    let story = with(letters(), story()).tell(N1, opened());
+    let story = story.tell(N1, Observation::ChannelOpened { channel: 7, client: "con-1:42".into() });
+    let story = story.opened(2, ChannelId(9), N1).put(m(1));
+    let story = told_by(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)]]);
+    story.tell(N1, delivered(1, 7, 0, 1)).fresh(ChannelId(9), m(1)).reject(ChannelId(9), 1)
+}
+
+#[test]
+fn what_is_rejected_once_the_queue_is_deleted_goes_with_it() {
+    let ended = || refused().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(2, 1, 2, 2));
+    let late = ended().tell(N1, given_up(1, Reason::Rejected)).tell(N1, applied(3, 1, 3, 3));
+    late.last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
+    let early = rejected_for_good().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(3, 1, 3, 3));
+    early.last_round().drained().rejected(DeadLetter, "never came to");
+}
+
+#[test]
+fn a_dead_letter_that_a_full_queue_refuses_goes_with_its_own_queue() {
+    let deleted = |refuses: bool| {
+        let mut story =
+            rejected_for_good().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(3, 1, 3, 3));
+        story.history.rules =
+            vec![letters(), QueueRules { refuses, length_max: refuses.then_some(1), ..QueueRules::default() }];
+        story.wait(5).tell(N1, Observation::GroupClosed { group: GROUP }).last_round().drained()
+    };
+    deleted(true).is(DeadLetter, InvariantVerdict::Vacuous);
+    deleted(false).rejected(DeadLetter, "never came to");
+}
+
+#[test]
+fn what_is_given_up_must_arrive_where_dead_letters_go() {
+    let lost = || rejected_for_good().last_round().drained();
+    lost().rejected(DeadLetter, "it never came to other");
+    let arrived = || rejected_for_good().came_dead(CON_2, m(1), Reason::Rejected);
+    arrived().last_round().drained().accepted(DeadLetter);
+    // At least once.
+    let twice = arrived().came_dead(CON_2, m(1), Reason::Rejected).last_round().drained();
+    twice.accepted(DeadLetter);
+    twice.accepted(NoFreshDuplicate);
+    twice.accepted(NoPhantom);
+    // Nobody has looked for it.
+    rejected_for_good().drain_failed().is(DeadLetter, InvariantVerdict::Vacuous);
+    rejected_for_good().last_round().drain_failed().is(DeadLetter, InvariantVerdict::Undecided);
+}
+
+#[test]
+fn what_is_rejected_comes_back_from_the_queue_where_it_waits() {
+    let round = |waits: QueueRules, unseen: bool| {
+        let mut story = rejected_for_good();
+        story.history.rules = vec![letters(), QueueRules { dead_letters: Some(ORDERS), ..waits }];
+        if unseen {
+            // Back in `orders`, it may have been given up again before anybody saw it.
+            story = story.tell(N1, given_up(9, Reason::DeliveryLimit)).tell(N1, applied(3, 1, 3, 3));
+        }
+        story.wait(5)
+    };
+    let for_a_while = || QueueRules { ttl_ms: Some(1_000), ..QueueRules::default() };
+    let lost = round(for_a_while(), false).last_round().drained();
+    lost.rejected(DeadLetter, "it never came to other");
+    let mut back = round(for_a_while(), false);
+    let delivery = back.delivery(CON, Some(m(1)), false);
+    let back = back.event(EventKind::Deliver { channel: CON, queue: ORDERS, delivery });
+    let back = back.event(EventKind::CameDead { channel: CON, from: OTHER, reason: Reason::Expired, count: 1 });
+    back.last_round().drained().accepted(DeadLetter);
+    round(for_a_while(), true).last_round().drained().accepted(DeadLetter);
+    // The other queue may have dropped it by itself, or still had it when the drain went round for the last time.
+    let small = QueueRules { length_max: Some(1), ..for_a_while() };
+    round(small, false).last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
+    let slow = QueueRules { ttl_ms: Some(60_000), ..QueueRules::default() };
+    round(slow, false).last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
+}
+
+#[test]
+fn a_dead_letter_says_truly_how_it_came() {
+    rejected_for_good().came_dead(CON_2, m(1), Reason::Length).rejected(DeadLetter, "nothing up for that reason");
+    let mut elsewhere = rejected_for_good().came_dead(CON_2, m(1), Reason::Rejected);
+    elsewhere.history.rules[0].dead_letters = None;
+    elsewhere.rejected(DeadLetter, "does not send its dead letters there");
+}
+
+#[test]
+fn a_confirmed_message_may_end_as_a_dead_letter_or_expire_but_not_vanish() {
+    let short = QueueRules { ttl_ms: Some(10), ..letters() };
+    let gone = || with(short.clone(), story()).put(m(1)).wait(1);
+    gone().last_round().drained().rejected(NoConfirmedLoss, "pub-1/1");
+    gone().came_dead(CON, m(1), Reason::Expired).last_round().drained().accepted(NoConfirmedLoss);
+    // Without a place for dead letters, its log must tell that it has expired.
+    let expires = QueueRules { ttl_ms: Some(10), ..QueueRules::default() };
+    let told = |facts: &[Observation]| {
+        let story = with(expires.clone(), story()).tell(N1, opened()).put(m(1)).wait(1);
+        told_by(story, N1, &[&[enqueued(1)], facts]).last_round().drained()
+    };
+    told(&[given_up(1, Reason::Expired), settled(1)]).accepted(NoConfirmedLoss);
+    told(&[]).rejected(NoConfirmedLoss, "purges and deletes took 0");
+}
+
+#[test]
+fn a_message_may_come_back_too_often_without_having_reached_anybody() {
+    let once = QueueRules { delivery_limit: Some(0), ..QueueRules::default() };
+    let told = |fact: Observation| {
+        let story = with(once.clone(), story()).tell(N1, opened()).put(m(1)).wait(1);
+        let story = told_by(story, N1, &[&[enqueued(1), assigned(1, 7, Some(1), 0)], &[fact, settled(1)]]);
+        story.last_round().drained()
+    };
+    told(given_up(1, Reason::DeliveryLimit)).accepted(NoConfirmedLoss);
+    // Whoever had it was there, and settled it.
+    told(detached(7, 1)).rejected(NoConfirmedLoss, "purges and deletes took 0");
+}
+
+#[test]
+fn a_message_lives_as_long_as_its_queue_says() {
+    let lives = QueueRules { ttl_ms: Some(3_000), ..QueueRules::default() };
+    let after = |seconds, fact: Observation| {
+        let story = with(lives.clone(), story()).tell(N1, opened());
+        let story = story.tell(N1, enqueued(1)).tell(N1, applied(1, 1, 1, 1)).wait(seconds);
+        story.tell(N1, fact).tell(N1, applied(2, 1, 2, 2))
+    };
+    after(5, assigned(1, 7, None, 0)).rejected(Ttl, "handed out");
+    after(3, assigned(1, 7, None, 0)).accepted(Ttl);
+    after(1, given_up(1, Reason::Expired)).rejected(Ttl, "given up as too old");
+    after(3, given_up(1, Reason::Expired)).accepted(Ttl);
+    // Its time begins in the log of its leader, not with its commit.
+    let written = with(lives.clone(), story()).tell(N1, opened()).tell(N1, appended(1, 1, 1)).wait(2);
+    let written = written.tell(N1, enqueued(1)).tell(N1, applied(1, 1, 1, 1)).wait(1);
+    written.tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2)).accepted(Ttl);
+}
+
+#[test]
+fn a_message_is_given_up_when_it_has_come_back_too_often() {
+    let limited = QueueRules { delivery_limit: Some(1), ..QueueRules::default() };
+    let ends = |first: Observation, second: Observation| {
+        let story = with(limited.clone(), story()).tell(N1, opened());
+        let story = told_by(story, N1, &[&[enqueued(1), assigned(1, 7, None, 0)], &[first]]);
+        let story = story.tell(N1, assigned(1, 7, None, 1)).tell(N1, applied(3, 1, 3, 3));
+        story.tell(N1, second).tell(N1, applied(4, 1, 4, 4))
+    };
+    ends(requeued(1), given_up(1, Reason::DeliveryLimit)).accepted(DeliveryCount);
+    ends(requeued(1), requeued(1)).rejected(DeliveryCount, "delivery limit is 1");
+    let early = with(limited.clone(), story()).tell(N1, opened());
+    let first = [enqueued(1), assigned(1, 7, None, 0)];
+    let early = told_by(early, N1, &[&first, &[given_up(1, Reason::DeliveryLimit)]]);
+    early.rejected(DeliveryCount, "delivery limit is 1");
+}
+
+#[test]
+fn the_most_urgent_message_goes_first() {
+    let ranked = QueueRules { priorities: 5, ..QueueRules::default() };
+    let first = |message| {
+        let story = with(ranked.clone(), story()).tell(N1, opened());
+        let urgent = Observation::Ranked { group: GROUP, message: 2, priority: 4 };
+        told_by(story, N1, &[&[enqueued(2), urgent], &[assigned(message, 7, None, 0)]])
+    };
+    first(1).rejected(Priority, "message 2, of priority 4, was ready");
+    first(2).accepted(Priority);
+}
+
+#[test]
+fn one_consumer_is_served_until_it_is_gone() {
+    let single = QueueRules { single_active: true, ..QueueRules::default() };
+    let then = |between: &[Observation]| {
+        let story = with(single.clone(), story()).tell(N1, opened());
+        let first = [enqueued(2), attached(7, 1), attached(8, 1), assigned(1, 7, Some(1), 0)];
+        told_by(story, N1, &[&first, between, &[assigned(2, 8, Some(1), 0)]])
+    };
+    then(&[]).rejected(SingleActiveConsumer, "while the first was still there");
+    then(&[detached(7, 1)]).accepted(SingleActiveConsumer);
+}
+
+/// pub-1's messages have this in common.
+fn published(how: Publishing, mut story: Story) -> Story {
+    story.history.publishing = vec![how];
+    story
+}
+
+#[test]
+fn a_message_with_a_time_to_live_of_its_own_may_leave_its_queue_unseen() {
+    let empty = |ttl_ms| {
+        let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms, delay_ms: None };
+        published(how, story()).put(m(1)).wait(2).ask(CON).got_nothing(CON)
+    };
+    empty(Some(1_000)).accepted(QueueLinearizable);
+    empty(None).rejected(QueueLinearizable, "reported empty");
+}
+
+#[test]
+fn a_message_that_may_have_expired_unseen_has_overtaken_nothing() {
+    let how = Publishing { client: ClientId(1), taken_by: None, ttl_ms: Some(1_000), delay_ms: None };
+    let short_lived = MessageId { publisher: how.client, ..m(2) };
+    let both = || published(how.clone(), story()).put(m(1)).put(short_lived);
+    both().accepted(QueueLinearizable);
+    both().ask(CON).got(CON, short_lived).rejected(QueueLinearizable, "when the first was still there");
+}
+
+#[test]
+fn a_dead_letter_may_have_gone_to_a_consumer_without_acks() {
+    let unseen = |ttl_ms, no_ack| {
+        let taker = EventKind::Subscribe { channel: CON, queue: OTHER, prefetch: 0, no_ack };
+        with(QueueRules { ttl_ms, ..letters() }, story().event(taker).put(m(1)).wait(2).lost(CON).drained())
+    };
+    unseen(Some(1_000), true).is(NoConfirmedLoss, InvariantVerdict::Undecided);
+    unseen(Some(1_000), false).rejected(NoConfirmedLoss, "never seen again");
+    // Without a time to live, nothing takes it there.
+    unseen(None, true).rejected(NoConfirmedLoss, "never seen again");
+}
+
+#[test]
+fn what_is_to_come_later_comes_no_earlier() {
+    let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
+    let put = || published(how.clone(), story()).put(m(1));
+    put().wait(3).fresh(CON, m(1)).accepted(Delay);
+    put().wait(1).fresh(CON, m(1)).rejected(Delay, "to come after 2.000 s");
+    // It comes at least once, which is no duplicate.
+    let twice = || put().wait(3).fresh(CON, m(1)).fresh(CON_2, m(1));
+    twice().accepted(NoFreshDuplicate);
+    let at_once = Publishing { delay_ms: None, ..how.clone() };
+    published(at_once, story()).put(m(1)).fresh(CON, m(1)).fresh(CON_2, m(1)).rejected(NoFreshDuplicate, "and again");
+}
+
+#[test]
+fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong_or_its_queue_refuses() {
+    let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
+    let kept = |skewed, facts: &[Observation]| {
+        let mut story = published(how.clone(), story());
+        story.history.skewed_clocks = skewed;
+        let keeper = Observation::GroupOpened { group: GROUP, queue: "amq.delayed.later".to_owned() };
+        told_by(story.tell(N1, keeper).put(m(1)), N1, &[&[enqueued(1)], facts]).wait(9).drained()
+    };
+    let handed_on = [given_up(1, Reason::Expired), settled(1), applied(3, 1, 3, 3)];
+    kept(true, &[]).accepted(NoConfirmedLoss);
+    kept(false, &[]).rejected(NoConfirmedLoss, "pub-1/1");
+    // A full queue that refuses takes a few at a time.
+    let for_a_full_queue = |forwards_refused| {
+        let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused, ..QueueRules::default() };
+        with(rules, kept(false, &[]))
+    };
+    for_a_full_queue(false).accepted(NoConfirmedLoss);
+    for_a_full_queue(true).rejected(NoConfirmedLoss, "pub-1/1");
+    // It was handed on.
+    kept(true, &handed_on[..2]).rejected(NoConfirmedLoss, "pub-1/1");
+    // So it was, but after everybody had gone.
+    handed_on.iter().fold(kept(true, &[]), |story, fact| story.tell(N1, fact.clone())).accepted(NoConfirmedLoss);
+    // So it is if its queue might have dropped it, had it been there.
+    let of_a_dropper = |skewed| {
+        let mut story = published(how.clone(), with(QueueRules { delivery_limit: Some(9), ..letters() }, story()));
+        story.history.rules[0].dead_letters = None;
+        story.history.skewed_clocks = skewed;
+        let group = GroupId(99);
+        let (index, term) = (LogIndex(1), Term(1));
+        let kept = [
+            Observation::GroupOpened { group, queue: "amq.delayed.later".to_owned() },
+            Observation::Enqueued { group, last: 1 },
+            Observation::Applied { group, index, term, hash: 1, state_hash: 1 },
+        ];
+        let story = told_by(story.tell(N1, opened()).put(m(1)), N1, &[&[]]);
+        kept.into_iter().fold(story, |story, fact| story.tell(N1, fact)).wait(9).drained()
+    };
+    of_a_dropper(true).accepted(NoConfirmedLoss);
+    of_a_dropper(false).rejected(NoConfirmedLoss, "purges and deletes took 0");
+    // Nobody knows what a foreign broker does.
+    let mut foreign = published(how.clone(), story()).put(m(1)).drained();
+    foreign.history.skewed_clocks = true;
+    foreign.is(NoConfirmedLoss, InvariantVerdict::Undecided);
+}
+
+#[test]
+fn a_message_that_its_publisher_lets_expire_is_not_handed_out_afterwards_and_may_be_gone() {
+    let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: Some(2_000), delay_ms: None };
+    let put = || published(how.clone(), story()).put(m(1));
+    put().wait(1).fresh(CON, m(1)).accepted(Ttl);
+    put().wait(5).fresh(CON, m(1)).rejected(Ttl, "to live");
+    put().drained().accepted(NoConfirmedLoss);
+    story().put(m(1)).drained().rejected(NoConfirmedLoss, "was confirmed");
+}
+
+#[test]
+fn a_queue_is_as_long_as_its_limit_allows_and_no_longer() {
+    let told = |refuses, entries: &[&[Observation]]| {
+        let rules = QueueRules { length_max: Some(2), refuses, ..QueueRules::default() };
+        told_by(with(rules, story()).tell(N1, opened()), N1, entries)
+    };
+    told(false, &[&[enqueued(3), given_up(1, Reason::Length)]]).accepted(MaxLength);
+    told(false, &[&[enqueued(2), given_up(1, Reason::Length)]]).rejected(MaxLength, "overflowed with a length of 2");
+    told(true, &[&[enqueued(3)]]).rejected(MaxLength, "had 3 ready messages");
+    let (full, back) = ([enqueued(3), assigned(1, 7, None, 0)], [Observation::Requeued { group: GROUP, message: 1 }]);
+    told(true, &[&full, &back]).accepted(MaxLength);
+    told(false, &[&full, &back]).rejected(MaxLength, "had 3 ready messages");
+}
+
+#[test]
+fn what_a_full_queue_refuses_is_a_dead_letter_if_it_was_declared_so() {
+    let nacked = || {
+        let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused: true, ..letters() };
+        let outcome = EventKind::PublishOutcome { message: m(1), outcome: PublishOutcome::Nacked };
+        with(rules, story()).publish(m(1)).event(outcome)
+    };
+    nacked().last_round().drained().rejected(DeadLetter, "reject-publish-dlx");
+    nacked().came_dead(CON, m(1), Reason::Length).last_round().drained().accepted(DeadLetter);
+}
+
+#[test]
+fn a_consumer_of_a_higher_priority_is_served_first() {
+    let served = |between: &[Observation], number| {
+        let mut story = story().tell(N1, opened());
+        for (client, name, number, priority) in [(2, "con-1:42", 7, 5), (3, "con-2:42", 8, -1)] {
+            let channel = ChannelId(10 + client);
+            story = story
+                .tell(N1, Observation::ChannelOpened { channel: number, client: name.into() })
+                .opened(client, channel, N1)
+                .event(EventKind::ConsumerPriority { channel, priority })
+                .event(EventKind::Subscribe { channel, queue: ORDERS, prefetch: 0, no_ack: false });
+        }
+        told_by(
+            story,
+            N1,
+            &[&[attached(7, 1), attached(8, 1)], between, &[enqueued(1), assigned(1, number, Some(1), 0)]],
+        )
+    };
+    served(&[], 7).accepted(ConsumerPriority);
+    served(&[], 8).rejected(ConsumerPriority, "one of priority 5");
+    served(&[detached(7, 1)], 8).accepted(ConsumerPriority);
+}
+
+/// A story of `orders` with such rules, whose log has these entries.
+fn logged(rules: QueueRules, entries: &[&[Observation]]) -> Story {
+    told_by(with(rules, story()).tell(N1, opened()), N1, entries)
+}
+
+#[test]
+fn a_full_queue_makes_room_by_its_oldest_message() {
+    let rules = || QueueRules { length_max: Some(1), ..QueueRules::default() };
+    let drops = |message| logged(rules(), &[&[enqueued(2), given_up(message, Reason::Length), settled(message)]]);
+    drops(1).accepted(MaxLength);
+    drops(2).rejected(MaxLength, "in place of its oldest one");
+}
+
+#[test]
+fn a_limit_of_bytes_is_kept_as_far_as_the_sizes_of_bodies_are_known() {
+    let holds = |facts: &[Observation]| {
+        let mut story = logged(QueueRules { bytes_max: Some(400), ..QueueRules::default() }, &[facts]);
+        story.history.bodies = vec![[100, 200]];
+        story
+    };
+    holds(&[enqueued(4)]).accepted(MaxLength);
+    holds(&[enqueued(5)]).rejected(MaxLength, "its max-length-bytes is 400");
+    holds(&[enqueued(3), given_up(1, Reason::Length)]).accepted(MaxLength);
+    holds(&[enqueued(2), given_up(1, Reason::Length)]).rejected(MaxLength, "overflowed with a length of 2");
+}
+
+#[test]
+fn a_publish_is_nacked_by_a_full_queue_or_by_a_fault() {
+    let nacked = |ready, meanwhile: fn(Story) -> Story| {
+        let story =
+            logged(QueueRules { length_max: Some(2), refuses: true, ..QueueRules::default() }, &[&[enqueued(ready)]]);
+        meanwhile(story.publish(m(1))).tell(N1, applied(2, 1, 2, 2)).outcome(m(1), PublishOutcome::Nacked)
+    };
+    nacked(2, |story| story).accepted(ConfirmProtocol);
+    nacked(1, |story| story).rejected(ConfirmProtocol, "had room for it");
+    nacked(1, |story| story.hit(&[Victim::Node(N2)]).over()).accepted(ConfirmProtocol);
+    nacked(1, |story| story.tell(N1, snapshot(1, 1, 1))).accepted(ConfirmProtocol);
+}
+
+#[test]
+fn a_message_expires_without_anybody_asking_for_it() {
+    let expires = |meanwhile: fn(Story) -> Story| {
+        let story = logged(QueueRules { ttl_ms: Some(1_000), ..QueueRules::default() }, &[&[enqueued(1)]]);
+        meanwhile(story).tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2))
+    };
+    expires(|story| story.wait(2)).accepted(Ttl);
+    expires(|story| story.wait(9)).rejected(Ttl, "was given up only");
+    expires(|story| story.hit(&[Victim::Node(N1)]).wait(8).over().wait(1)).accepted(Ttl);
+}
+
+#[test]
+fn of_one_priority_the_older_message_goes_first() {
+    let first = |message| {
+        let rules = QueueRules { priorities: 5, ..QueueRules::default() };
+        logged(rules, &[&[enqueued(2), assigned(message, 7, None, 0)]])
+    };
+    first(1).accepted(Priority);
+    first(2).rejected(Priority, "although message 1");
+}

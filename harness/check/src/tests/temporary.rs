@@ -1,0 +1,80 @@
+//! Temporary queues: what a fault excuses, and what it does not.
+
+use Invariant::TemporaryQueue;
+use PublishOutcome::{Confirmed, Nacked, Returned};
+use ferret_history::temporary::{Found, Kind, Step};
+
+use super::*;
+
+impl Story {
+    fn steps<const N: usize>(self, steps: [Step; N]) -> Self {
+        steps.into_iter().fold(self, |story, step| story.event(EventKind::Temporary { client: ClientId(2), step }))
+    }
+}
+
+/// Messages 1 and 2 are on their way to a queue.
+fn calm(kind: Kind) -> Story {
+    let began = Step::Began { kind, node: N1, other: N2 };
+    story().steps([began, Step::Ready, Step::Sent { number: 1 }, Step::Sent { number: 2 }])
+}
+
+fn disturbed(kind: Kind) -> Story {
+    calm(kind).hit(&[Victim::Node(N1)]).over()
+}
+
+fn got(number: u64) -> Step {
+    Step::Received { number: Some(number), redelivered: false }
+}
+
+fn first(outcome: PublishOutcome) -> Step {
+    Step::Answered { number: 1, outcome }
+}
+
+#[test]
+fn no_fault_excuses_a_duplicate_a_swap_a_phantom_or_a_gap() {
+    let story = || disturbed(Kind::AutoDelete);
+    story().steps([first(Confirmed), got(1), got(2)]).accepted(TemporaryQueue);
+    story().steps([got(1), got(1)]).rejected(TemporaryQueue, "as if it were new");
+    story().steps([got(1), Step::Received { number: Some(1), redelivered: true }]).accepted(TemporaryQueue);
+    story().steps([got(2), got(1)]).rejected(TemporaryQueue, "message 1 after message 2");
+    story().steps([got(3)]).rejected(TemporaryQueue, "not published to it");
+    story().steps([first(Confirmed), got(2)]).rejected(TemporaryQueue, "without message 1");
+    story().steps([got(2), first(Returned)]).rejected(TemporaryQueue, "without message 1");
+    story().steps([first(Nacked), got(2)]).accepted(TemporaryQueue);
+}
+
+#[test]
+fn only_a_fault_takes_a_queue_from_its_consumer() {
+    for (step, words) in [
+        (first(Returned), "did not take message 1"),
+        (Step::Probed(Found::Missing), "said to be gone"),
+        (Step::Broken("end of stream".into()), "end of stream"),
+    ] {
+        calm(Kind::Expiring).steps([step.clone()]).rejected(TemporaryQueue, words);
+        disturbed(Kind::Expiring).steps([step]).accepted(TemporaryQueue);
+    }
+}
+
+#[test]
+fn the_owner_of_a_lost_queue_is_told() {
+    let lost = || disturbed(Kind::Exclusive).steps([first(Returned)]);
+    lost().wait(20).event(EventKind::Ended).rejected(TemporaryQueue, "nor cancelled its consumer");
+    lost().steps([Step::Broken("320".into()), Step::Over]).wait(20).event(EventKind::Ended).accepted(TemporaryQueue);
+}
+
+#[test]
+fn an_exclusive_queue_is_locked_until_its_connection_is_closed() {
+    let locked = || Step::Probed(Found::Locked);
+    disturbed(Kind::ServerNamed).steps([Step::Probed(Found::Open)]).rejected(TemporaryQueue, "open to another");
+    calm(Kind::ServerNamed).steps([locked(), Step::Leaving, locked()]).accepted(TemporaryQueue);
+    calm(Kind::ServerNamed).steps([Step::Leaving, Step::Closed, locked()]).rejected(TemporaryQueue, "still there");
+    calm(Kind::AutoDelete).steps([locked()]).rejected(TemporaryQueue, "not exclusive");
+}
+
+#[test]
+fn a_queue_expires_neither_early_nor_late() {
+    let gone = |after| calm(Kind::Expiring).steps([Step::Leaving]).wait(after).steps([Step::Probed(Found::Missing)]);
+    gone(1).rejected(TemporaryQueue, "expired less than its 2s");
+    gone(3).accepted(TemporaryQueue);
+    gone(20).rejected(TemporaryQueue, "was not gone");
+}

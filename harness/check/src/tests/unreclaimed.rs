@@ -1,0 +1,41 @@
+//! The room of what is acked has to come back.
+
+use Invariant::Liveness;
+use ferret_history::Stored;
+
+use super::*;
+
+const MIB: u64 = 1 << 20;
+
+/// Whether n2 is blamed for so many MiB of log and of pages, after `messages` of 1 MiB and then `at_end`.
+fn blamed(messages: u64, (log, pages): (u64, u64), at_end: impl FnOnce(Story) -> Story) -> bool {
+    let passed = story().tell(N1, Observation::Enqueued { group: GROUP, last: messages });
+    let mut story = at_end(passed.healed().wait(20)).drained();
+    story.history.body_max = Some(MIB);
+    story.history.stored_at_end = vec![Stored::default(), Stored { log: log * MIB, pages: pages * MIB }];
+    let result = story.result(Liveness);
+    let told = result.explanation.is_some_and(|sentence| sentence.contains("of n2 still took"));
+    told && result.verdict == InvariantVerdict::Violated
+}
+
+#[test]
+fn a_log_that_holds_much_more_than_has_passed_is_reported() {
+    assert!(blamed(2, (19, 0), |story| story));
+    assert!(!blamed(2, (18, 0), |story| story));
+}
+
+#[test]
+fn what_a_disk_may_hold_does_not_grow_with_the_run() {
+    assert!(blamed(100_000, (589, 0), |story| story));
+    assert!(blamed(100_000, (0, 239), |story| story));
+    assert!(!blamed(100_000, (588, 238), |story| story));
+}
+
+#[test]
+fn pages_of_what_was_settled_at_the_very_end_may_still_be_there() {
+    let settle = |story: Story| {
+        (1..=100).fold(story, |story, message| story.tell(N1, Observation::Settled { group: GROUP, message }))
+    };
+    assert!(!blamed(100, (0, 300), settle));
+    assert!(blamed(100, (0, 300), |story| settle(story).wait(6)));
+}

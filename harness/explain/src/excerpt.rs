@@ -1,0 +1,64 @@
+//! Of a long history, what it takes to tell of a failure or of one message.
+
+use std::collections::BTreeSet;
+
+use ferret_check::{Along, CheckConfig};
+use ferret_history::{ClientId, Event, EventKind, History};
+use ferret_reports::RunRecord;
+use ferret_scenario::Scenario;
+use warren_platform::Observation;
+
+/// So many events are passed on at once.
+const BATCH: usize = 1 << 16;
+
+/// Forgets as the run did, but nothing around the witnesses, nor of the messages that they or the user name.
+pub struct Excerpt {
+    along: Along,
+    batch: Vec<Event>,
+    batch_max: usize,
+    /// Messages by their publishers and sequences, and by their numbers in some queue.
+    names: BTreeSet<(ClientId, u64)>,
+    numbers: BTreeSet<u64>,
+}
+
+impl Excerpt {
+    /// `history` has no events yet. `message` is a name such as `pub-1/417`.
+    pub fn new(history: History, record: &RunRecord, message: Option<&str>, hold: usize) -> Self {
+        let sentences = record.violated().filter_map(|result| result.explanation.as_deref()).chain(message);
+        let words: Vec<&str> = sentences.flat_map(|text| text.split([' ', ',', ';', ':'])).collect();
+        let name = |word: &&str| {
+            let (client, sequence) = word.rsplit_once('/')?;
+            let (client, _) = (0..).map(ClientId).zip(&history.clients).find(|(_, known)| *known == client)?;
+            Some((client, sequence.parse().ok()?))
+        };
+        let names = words.iter().filter_map(name).collect();
+        let numbers = words.windows(2).filter(|pair| pair[0] == "message").filter_map(|pair| pair[1].parse().ok());
+        let numbers = numbers.collect();
+        let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text);
+        let config = scenario.map(|scenario| CheckConfig { liveness_bound: scenario.run.liveness }).unwrap_or_default();
+        let mut along = Along::new(history, config, hold);
+        record.invariants.iter().for_each(|result| along.keep_witness(&result.witness));
+        Self { along, batch: Vec::new(), batch_max: hold.min(BATCH), names, numbers }
+    }
+
+    pub fn push(&mut self, event: Event) {
+        let is_named = match event.kind {
+            EventKind::Publish { message, .. } => self.names.contains(&(message.publisher, message.sequence)),
+            EventKind::Observed { observation: Observation::Settled { message, .. }, .. } => {
+                self.numbers.contains(&message)
+            }
+            _ => false,
+        };
+        if is_named {
+            self.along.keep_around(event.at);
+        }
+        if self.batch.len() >= self.batch_max {
+            self.along.take(std::mem::take(&mut self.batch));
+        }
+        self.batch.push(event);
+    }
+
+    pub fn finish(self) -> History {
+        self.along.finish(self.batch)
+    }
+}

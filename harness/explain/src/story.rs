@@ -1,0 +1,325 @@
+//! The violation of one invariant, in prose.
+
+use std::collections::BTreeSet;
+
+use ferret_check::{
+    Invariant,
+    evidence::{
+        letters::why,
+        parties::{METADATA, concerns},
+        verdict::seconds,
+    },
+};
+use ferret_history::{ClientId, Nanos, PublishOutcome, QueueId, Victim};
+use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
+
+use crate::{Life, MessageName, Narrator, life::Carrier};
+
+/// Messages told of, at most.
+const MESSAGES_MAX: usize = 3;
+/// A fault matters to what happens within so long after it: time for an election.
+const AFTERMATH: u64 = 5_000_000_000;
+
+/// What a run's failure was.
+pub struct Story {
+    /// What broke, in a sentence.
+    pub headline: String,
+    /// Sentences that tell how.
+    pub prose: Vec<String>,
+    /// Faults that were under way, or just over.
+    pub faults: Vec<FaultRecord>,
+    /// The broken invariant with its witness.
+    pub broken: Option<InvariantResult>,
+    /// The other invariants that were violated.
+    pub also: Vec<String>,
+    /// The same, each with its sentence.
+    pub also_explained: Vec<String>,
+    /// The messages that it is about.
+    pub lives: Vec<Life>,
+}
+
+impl Story {
+    /// The story of `record`'s first violation of what its scenario asks for; of `message`, if one is named.
+    pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
+        let mut others: Vec<_> = record.violated().collect();
+        let broken = (!others.is_empty()).then(|| others.remove(to_tell(&others)).clone());
+        let names = match message {
+            Some(message) => vec![message.clone()],
+            None => broken.iter().flat_map(|result| messages_of(narrator, result)).take(MESSAGES_MAX).collect(),
+        };
+        let mut lives: Vec<Life> = names.iter().map(|name| narrator.life(name)).collect();
+        let span = span(&lives, broken.as_ref().filter(|_| message.is_none()));
+        let parties = parties(narrator, broken.as_ref().filter(|_| message.is_none()), &lives);
+        let faults = (0..).zip(&record.faults).filter(|(index, fault)| touched(narrator, *index, fault, &parties));
+        let faults: Vec<FaultRecord> = match span {
+            Some(span) => faults.filter(|(_, fault)| matters(fault, span)).map(|(_, fault)| fault.clone()).collect(),
+            None => faults.filter(|(_, fault)| fault.began_ns.is_some()).map(|(_, fault)| fault.clone()).collect(),
+        };
+        let mut prose: Vec<String> = Vec::new();
+        if let (None, Some(result)) = (message, &broken) {
+            prose.extend(narrator.causes(result));
+        }
+        if let (true, Some(result)) = (lives.is_empty(), &broken)
+            && !result.name.starts_with("app-")
+        {
+            // Where it speaks of a publisher, no other's message is of interest.
+            let publishers = publishers_of(narrator, result);
+            let (before, whose) = match publishers.iter().map(|(_, at)| *at).max() {
+                Some(at) => (Some(at), "of its publisher's that was confirmed until then"),
+                None => (faults.first().and_then(|fault| fault.began_ns), "confirmed before the fault"),
+            };
+            let publishers: Vec<ClientId> = publishers.into_iter().map(|(client, _)| client).collect();
+            // What is told of the metadata, or of consumers and nodes that answer nobody, is about no message.
+            let of_metadata = narrator.ledger.groups_in(&text_of(result)).into_iter().eq([METADATA]);
+            let about_none = publishers.is_empty() && (of_metadata || result.name == Invariant::Liveness.name());
+            let queues = queues_of(narrator, result);
+            let last = before.filter(|_| !about_none);
+            if let Some(last) = last.and_then(|before| last_confirmed(narrator, before, &publishers, &queues)) {
+                prose.push(format!("The witness names no message; the last one {whose} was {last}."));
+                lives.push(narrator.life(&last));
+            }
+        }
+        if message.is_none() && broken.is_none() {
+            prose.extend(record.reasons.iter().skip(1).map(|reason| format!("Also, {reason}.")));
+        }
+        prose.extend(lives.iter().map(|life| told(narrator, life)));
+        prose.extend(faults.iter().map(fault_told));
+        if message.is_some() {
+            others.clear();
+        }
+        let seed = format!("{} seed {}", record.scenario.name, record.seed);
+        let headline = match (message, &broken) {
+            (Some(message), _) => format!("{message} in {seed}"),
+            (None, Some(result)) => {
+                let known = Invariant::from_name(&result.name).map(|invariant| invariant.describe().to_owned());
+                let promise = known.unwrap_or_else(|| result.promise.clone());
+                let why = result.explanation.as_deref().unwrap_or("no witness was given");
+                let lost = result.lost.as_deref().unwrap_or("an invariant is violated");
+                format!("{seed}: {lost}. {} says that {promise}. But {why}.", result.name)
+            }
+            (None, None) => match record.reasons.first() {
+                Some(reason) => format!("{seed}: {reason}"),
+                None => format!("{seed} passed: there is nothing to explain; name a message with --message"),
+            },
+        };
+        let (also, also_explained) = others.into_iter().map(|result| (result.name.clone(), named(result))).unzip();
+        Self { headline, prose, faults, broken: broken.filter(|_| message.is_none()), also, also_explained, lives }
+    }
+}
+
+/// Which of the violations to tell of: the first. But a cluster that does not work at the end says little of why, if
+/// another promise was broken before.
+fn to_tell(violated: &[&InvariantResult]) -> usize {
+    if violated[0].name != Invariant::Liveness.name() {
+        return 0;
+    }
+    let required = (0..violated.len()).filter(|&place| violated[place].required);
+    required.min_by_key(|&place| violated[place].broken_ns()).unwrap_or(0)
+}
+
+/// The messages that the explanation and the witness speak of.
+fn messages_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<MessageName> {
+    let mut text = result.explanation.clone().unwrap_or_default();
+    for event in &result.witness {
+        text += " ";
+        text += &event.what;
+    }
+    narrator.messages_in(&text)
+}
+
+/// The publishers that the witness speaks of, each with the time of its last event there.
+fn publishers_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<(ClientId, u64)> {
+    let known = narrator.ledger.history.clients.iter().enumerate();
+    let clients = known.filter_map(|(index, name)| {
+        let events = result.witness.iter().filter(|event| event.who == *name);
+        Some((ClientId(u32::try_from(index).ok()?), events.map(|event| event.at_ns).max()?))
+    });
+    let attempts = &narrator.ledger.attempts;
+    clients.filter(|(client, _)| attempts.iter().any(|attempt| attempt.id.publisher == *client)).collect()
+}
+
+/// The queues that the witness names.
+fn queues_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<QueueId> {
+    let text = text_of(result);
+    let words: Vec<&str> = text.split(|c: char| c.is_whitespace() || ",;:()".contains(c)).collect();
+    let known = (0..).map(QueueId).zip(&narrator.ledger.history.queues);
+    known.filter(|(_, name)| words.contains(&name.as_str())).map(|(queue, _)| queue).collect()
+}
+
+/// The nodes and clients that the witness is about, or those of a message: its publisher, the nodes that took it, and
+/// those whose replicas had a fate of their own.
+fn parties(narrator: &Narrator<'_>, broken: Option<&InvariantResult>, lives: &[Life]) -> BTreeSet<Victim> {
+    let mut parties = broken.map(|result| narrator.ledger.named_in(&text_of(result))).unwrap_or_default();
+    for life in lives {
+        parties.insert(Victim::Client(life.name.publisher));
+        parties.extend(life.attempts.iter().filter_map(|attempt| attempt.through).map(Victim::Node));
+        let struck = life.replicas.iter().filter(|replica| replica.led || !replica.fates.is_empty());
+        parties.extend(struck.map(|replica| Victim::Node(replica.node)));
+    }
+    parties
+}
+
+/// Whether the fault, the `index`-th of its run, may have harmed any of them.
+fn touched(narrator: &Narrator<'_>, index: u32, fault: &FaultRecord, parties: &BTreeSet<Victim>) -> bool {
+    let windows = narrator.ledger.faults.iter().filter(|window| window.fault == index);
+    let mut victims: Vec<Victim> = windows.flat_map(|window| window.victims.iter().copied()).collect();
+    let nodes = narrator.ledger.history.nodes.iter().filter(|node| fault.nodes.contains(&node.to_string()));
+    victims.extend(nodes.copied().map(Victim::Node));
+    concerns(&victims, parties)
+}
+
+/// All that the explanation and the witness say, but for the faults.
+fn text_of(result: &InvariantResult) -> String {
+    let mut text = result.explanation.clone().unwrap_or_default();
+    for event in result.deeds() {
+        text += &format!(" {} {}", event.who, event.what);
+    }
+    text
+}
+
+/// The message whose confirm was the last before `at`; of these publishers and queues, if there are any.
+fn last_confirmed(
+    narrator: &Narrator<'_>,
+    at: u64,
+    publishers: &[ClientId],
+    queues: &[QueueId],
+) -> Option<MessageName> {
+    let ledger = &narrator.ledger;
+    let asked = ledger.attempts.iter().filter(|one| publishers.is_empty() || publishers.contains(&one.id.publisher));
+    let asked = asked.filter(|one| queues.is_empty() || queues.contains(&one.queue));
+    let confirmed = asked.filter_map(|attempt| Some((ledger.time(attempt.confirmed()?), attempt.id)));
+    let last = confirmed.filter(|(confirmed, _)| confirmed.0 <= at).max_by_key(|(confirmed, _)| *confirmed)?;
+    Some(narrator.name(last.1))
+}
+
+/// From the first event of the messages, or of the witness, to the last.
+fn span(lives: &[Life], broken: Option<&InvariantResult>) -> Option<(u64, u64)> {
+    let of_lives = lives.iter().flat_map(|life| [life.span.0.0, life.span.1.0]);
+    let witness = broken.into_iter().flat_map(InvariantResult::deeds);
+    let times: Vec<u64> = of_lives.chain(witness.map(|event| event.at_ns)).collect();
+    Some((*times.iter().min()?, *times.iter().max()?))
+}
+
+fn matters(fault: &FaultRecord, (first, last): (u64, u64)) -> bool {
+    let ended = fault.ended_ns.unwrap_or(u64::MAX).saturating_add(AFTERMATH);
+    fault.began_ns.is_some_and(|began| began <= last && ended >= first)
+}
+
+/// The life of a message in a few sentences.
+fn told(narrator: &Narrator<'_>, life: &Life) -> String {
+    let ledger = &narrator.ledger;
+    let at = |time: Nanos| seconds(time.0);
+    let mut sentences: Vec<String> = Vec::new();
+    for (number, attempt) in life.attempts.iter().enumerate() {
+        let through = attempt.through.map(|node| format!(" through {node}")).unwrap_or_default();
+        let what = if number == 0 {
+            format!("{} was published to {}", life.name, life.queue)
+        } else {
+            "It was tried again".into()
+        };
+        let outcome = match attempt.outcome {
+            Some((PublishOutcome::Confirmed, told)) => format!(", and confirmed at {}", at(told)),
+            Some((PublishOutcome::Nacked, told)) => format!(", and nacked by the broker at {}", at(told)),
+            Some((PublishOutcome::Returned, told)) => format!(", and returned at {}", at(told)),
+            Some((PublishOutcome::Unknown, told)) if told == attempt.at => ", without a confirm".to_owned(),
+            Some((PublishOutcome::Unknown, told)) => {
+                format!("; the attempt ended at {} without a confirm", at(told))
+            }
+            None => "; no answer ever came".to_owned(),
+        };
+        sentences.push(format!("{what}{through} at {}{outcome}", at(attempt.at)));
+    }
+    if let Some(entry) = life.carrier.entry() {
+        let sure = if entry.guessed { ", as far as the order of events shows" } else { "" };
+        let number = life.number.map(|number| format!(" as message {number}")).unwrap_or_default();
+        let leader = life.replicas.iter().find(|replica| replica.led);
+        let leader = leader.map(|replica| format!(", which {} led,", replica.node)).unwrap_or_default();
+        let (index, queue) = (entry.index.0, ledger.group(entry.group));
+        sentences.push(format!("Entry {index} of the log of {queue}{leader} carried it{number}{sure}"));
+        let durable: Vec<String> = life
+            .replicas
+            .iter()
+            .filter(|replica| replica.durable.is_some())
+            .map(|replica| replica.node.to_string())
+            .collect();
+        sentences.push(match durable.len() {
+            0 => "No node ever had it on disk".to_owned(),
+            count => format!(
+                "{} of {} nodes believed it to be on their disks: {}",
+                count,
+                life.replicas.len(),
+                durable.join(", ")
+            ),
+        });
+        let fates = life.replicas.iter().flat_map(|one| one.fates.iter().map(|(time, fate)| (*time, one.node, fate)));
+        let mut gone: Vec<_> =
+            fates.filter(|(_, _, fate)| fate.contains("without it") || fate.contains("in its place")).collect();
+        gone.sort_by_key(|(time, node, _)| (*time, *node));
+        sentences.extend(gone.iter().map(|(time, node, fate)| format!("At {} {node} {fate}", at(*time))));
+    }
+    if life.carrier == Carrier::Nothing {
+        let queue = &life.queue;
+        sentences.push(format!("As far as the order of events shows, no entry of the log of {queue} gave it a number"));
+    }
+    sentences.push(match life.deliveries {
+        0 => "Nobody ever received it".to_owned(),
+        1 => "It was received once".to_owned(),
+        count => format!("It was received {count} times"),
+    });
+    if let Some((given_up, reason)) = life.given_up {
+        sentences.push(format!("{} gave it up at {} because {}", life.queue, at(given_up), why(reason)));
+    }
+    match (life.settled, life.given_up) {
+        (Some(settled), None) => sentences.push(format!("Its settle committed at {}", at(settled))),
+        (Some(settled), Some((given_up, _))) if settled > given_up => {
+            sentences.push(format!("It was where dead letters go at {}", at(settled)));
+        }
+        (None, Some(_)) => sentences.push("It never arrived where dead letters go".to_owned()),
+        (None, None) if life.deliveries > 0 && ledger.observations().next().is_some() => {
+            sentences.push("No settle of it ever committed".to_owned())
+        }
+        _ => {}
+    }
+    sentences.join(". ") + "."
+}
+
+fn fault_told(fault: &FaultRecord) -> String {
+    let began = fault.began_ns.map_or("never".to_owned(), seconds);
+    let ended = fault.ended_ns.map(|ended| format!(" until {}", seconds(ended))).unwrap_or_default();
+    format!("Fault: {}, from {began}{ended}: {}.", fault.description, fault.effect)
+}
+
+/// A result by its name and its sentence.
+fn named(result: &InvariantResult) -> String {
+    let how = result.explanation.as_deref().map(|sentence| format!(": {sentence}"));
+    format!("{}{}", result.name, how.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_reports::{InvariantVerdict, WitnessEvent, WitnessKind};
+
+    use super::*;
+
+    fn violated(name: &str, at_ns: u64) -> InvariantResult {
+        InvariantResult {
+            name: name.to_owned(),
+            promise: String::new(),
+            verdict: InvariantVerdict::Violated,
+            required: true,
+            checked: 1,
+            unit: String::new(),
+            lost: None,
+            explanation: None,
+            witness: vec![WitnessEvent { at_ns, who: "n1".to_owned(), what: String::new(), kind: WitnessKind::Node }],
+        }
+    }
+
+    #[test]
+    fn what_broke_before_the_cluster_stopped_working_is_told_and_a_loss_in_any_case() {
+        let durability = violated("durability", 2);
+        assert_eq!(to_tell(&[&violated("liveness", 3), &durability]), 1);
+        assert_eq!(to_tell(&[&violated("liveness", 1), &durability]), 0);
+        assert_eq!(to_tell(&[&violated("no-confirmed-loss", 3), &durability]), 0);
+    }
+}

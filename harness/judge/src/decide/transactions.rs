@@ -1,0 +1,125 @@
+//! Transactions over several registers or lists.
+
+use std::collections::BTreeMap;
+
+use super::{Decision, Decisions, Judging, Part};
+use crate::{
+    cell::Action,
+    history::{Names, Operation, Outcome},
+    list_append,
+    list_append::{Judged, Transaction},
+    mistakes::Mistakes,
+    multi,
+    multi::{Access, Registers},
+    search::{Limits, Placed},
+    values::Values,
+};
+
+impl Judging<'_> {
+    pub(super) fn registers(&self, mistakes: &mut Mistakes) -> Decisions {
+        let mut values = Values::default();
+        let initial = values.number(self.initial);
+        let parts = self.by_key();
+        let several = parts.len() > 1;
+        let mut objects = Vec::new();
+        for (of_key, indices) in parts {
+            let mut registers = Names::default();
+            let mut operations = Vec::new();
+            for index in indices {
+                let Operation { value, outcome, .. } = self.operation(index);
+                let known = *outcome == Outcome::Ok;
+                match multi::accesses(value, known, self.nil_is_unknown, &mut registers, &mut values) {
+                    Ok(action) if action.is_empty() => {}
+                    Ok(action) => operations.push(self.place(index, action)),
+                    Err(why) => self.bad_value(index, why, mistakes),
+                }
+            }
+            objects.push((of_key, registers.names, operations));
+        }
+        if !mistakes.is_empty() {
+            return Decisions::new();
+        }
+        let mut parts = Vec::new();
+        for (of_key, named, operations) in &objects {
+            let groups = multi::groups(operations.iter().map(|operation| &operation.action), named.len());
+            let mut together: BTreeMap<u32, Vec<Placed<multi::Action>>> = BTreeMap::new();
+            for operation in operations {
+                together.entry(groups[operation.action[0].key() as usize]).or_default().push(operation.clone());
+            }
+            let is_one = together.len() <= 1;
+            for (group, operations) in together {
+                // Registers that are named together are called by the first of them, if there are others.
+                let register = &named[group as usize];
+                let name = match (of_key.as_str(), is_one) {
+                    ("", true) if !several => String::new(),
+                    ("", _) => register.clone(),
+                    (key, true) => key.to_owned(),
+                    (key, false) => format!("{key} {register}"),
+                };
+                parts.push(self.register_group(name, operations, named, initial, &values));
+            }
+        }
+        self.in_rounds(parts)
+    }
+
+    fn register_group<'p>(
+        &'p self,
+        name: String,
+        operations: Vec<Placed<multi::Action>>,
+        named: &'p [String],
+        initial: u32,
+        values: &'p Values,
+    ) -> Part<'p> {
+        // One register that is read or written is simpler than several.
+        let alone = |operation: &Placed<multi::Action>| {
+            let action = match operation.action.as_slice() {
+                [Access::Read { value, .. }] => Action::Read(*value),
+                [Access::Write { value, .. }] => Action::Write(*value),
+                _ => return None,
+            };
+            Some(Placed { action, start: operation.start, end: operation.end, source: operation.source })
+        };
+        if let Some(alone) = operations.iter().map(alone).collect() {
+            return self.cell(name, alone, initial, values);
+        }
+        let (called, checked) = (name.clone(), operations.len());
+        let registers = move || Registers { initial, written: BTreeMap::new(), fingerprint: 0, keys: named, values };
+        let decide = move |limits: &Limits<'_>| self.search(&called, &operations, registers, limits);
+        Part { name, checked, decide: Box::new(decide) }
+    }
+
+    pub(super) fn lists(&self, mistakes: &mut Mistakes) -> Decisions {
+        let mut decisions = Decisions::new();
+        for (name, indices) in self.by_key() {
+            let (mut lists, mut values) = (Names::default(), Values::default());
+            let key = self.operation(indices[0]).key;
+            let mut transaction = |index: usize, mistakes: &mut Mistakes| {
+                let Operation { value, outcome, start, end, .. } = self.operation(index);
+                match list_append::steps(value, *outcome == Outcome::Ok, &mut lists, &mut values) {
+                    Ok(steps) => Some(Transaction { steps, start: *start, end: *end, source: index }),
+                    Err(why) => {
+                        self.bad_value(index, why, mistakes);
+                        None
+                    }
+                }
+            };
+            let transactions: Vec<Transaction> =
+                indices.into_iter().filter_map(|index| transaction(index, mistakes)).collect();
+            let all = self.history.operations.iter().enumerate();
+            let failed = all.filter(|(_, one)| one.outcome == Outcome::Failed && one.key == key);
+            let failed: Vec<Transaction> = failed.filter_map(|(index, _)| transaction(index, mistakes)).collect();
+            if !mistakes.is_empty() {
+                return Decisions::new();
+            }
+            let checked = transactions.len();
+            let judged = list_append::judge(transactions, &failed, &lists.names, &values, &self.teller(&name));
+            let decision = match judged {
+                Judged::Holds => Decision::Holds,
+                Judged::Violated(finding) => Decision::Violated(finding),
+                Judged::Undecided(why) => Decision::Undecided(why),
+            };
+            decisions.push((name, checked, decision));
+        }
+        decisions
+    }
+}

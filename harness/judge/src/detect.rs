@@ -1,0 +1,76 @@
+//! Detects the format of a history.
+
+use serde_json::{Deserializer, Map, Value};
+
+use super::{edn, event_line, history::Format, porcupine};
+
+/// The format of a history. A log can have any amount of other output before its first operation, so all lines are
+/// searched for one. EDN and JSON are recognized by their first value.
+pub fn detect(text: &str) -> Format {
+    let begin = text.trim_start();
+    let mut lines = begin.lines();
+    if lines.clone().any(porcupine::is_logged_event) {
+        return Format::Porcupine;
+    }
+    // The first map, which may lie in a vector or an array.
+    let is_list = begin.starts_with(['[', '(']);
+    let map = if is_list { begin[1..].trim_start() } else { begin };
+    match map.strip_prefix('{').map(str::trim_start) {
+        Some(inner) if inner.starts_with(['"', '}']) => json(map),
+        Some(_) if !is_list && has_porcupines_key(lines.next().unwrap_or_default()) => Format::Porcupine,
+        Some(_) => Format::JepsenEdn,
+        None if begin.starts_with(['[', '(', ';']) => Format::JepsenEdn,
+        // `#jepsen.history.Op{…}`; but `# A title` is none of EDN's.
+        None if begin.strip_prefix('#').is_some_and(|tag| tag.starts_with(char::is_alphabetic)) => Format::JepsenEdn,
+        None if lines.clone().any(|line| porcupine::is_log_line(line) && !event_line::is_one(line)) => {
+            Format::Porcupine
+        }
+        None if lines.any(event_line::is_one) => Format::JepsenText,
+        None => Format::Jsonl,
+    }
+}
+
+/// Porcupine's key-value stores hold `""` at first. Others write keys, too.
+fn has_porcupines_key(map: &str) -> bool {
+    let verb = edn::field(map, "f").map(|span| &map[span]);
+    edn::field(map, "key").is_some() && !matches!(verb, Some(":read" | ":write" | ":cas"))
+}
+
+/// Ferret's own lines have an operation, Jepsen's events a type and an `f`.
+fn json(text: &str) -> Format {
+    let first = Deserializer::from_str(text).into_iter::<Map<String, Value>>().next();
+    let has = |name: &str| match &first {
+        Some(Ok(object)) => object.contains_key(name),
+        _ => text.lines().next().is_some_and(|line| line.contains(&format!("\"{name}\""))),
+    };
+    if !has("operation") && (has("f") || has("type")) { Format::JepsenJson } else { Format::Jsonl }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::read;
+
+    #[test]
+    fn a_log_is_read_after_any_preamble() {
+        let options = " :option 1,\n :lock #object[jepsen.util.NamedLocks],\n".repeat(500);
+        for first in ["INFO jepsen.core: Running test:", "{:name \"mine\",", "[main] starting", "# output"] {
+            for logger in ["INFO [worker 0] jepsen.util:", "[10:00:01] INFO jepsen.print -"] {
+                let text = format!("{first}\n{options}{logger} 0 :invoke :write 1\n{logger} 0 :ok :write 1\n");
+                assert_eq!(read("log", &text, detect(&text)).unwrap().operations.len(), 1, "{first} {logger}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_history_that_only_mentions_the_logger_is_not_a_log() {
+        for (text, format) in [
+            ("{:process 0, :type :info, :f :read,\n :error [jepsen.util timeout]}", Format::JepsenEdn),
+            ("; jepsen.util - 0 :ok :read 1\n{:process 0, :type :ok, :f :read}", Format::JepsenEdn),
+            ("{\"f\": \"read\", \"error\": \"jepsen.util - 0 :ok :read 1\"}", Format::JepsenJson),
+            ("0 :info :read nil in jepsen.util timeout", Format::JepsenText),
+        ] {
+            assert_eq!(detect(text), format, "{text}");
+        }
+    }
+}

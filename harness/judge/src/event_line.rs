@@ -1,0 +1,109 @@
+//! An event as Jepsen prints it on a line: `0 :invoke :read nil`, with blanks of any kind between the parts, and behind
+//! them whatever error there was. `history.txt` in the folders of Jepsen's store has nothing else.
+
+use std::ops::Range;
+
+use ferret_text::problem::suggestion;
+use serde_json::Value;
+
+use super::{
+    edn::{Reader, Wrong},
+    events::{Event, Events, Kind},
+    history::{Format, History},
+    micro_operations::is_transaction,
+    mistakes::Mistakes,
+    model::Verb,
+};
+
+pub(super) struct Parts {
+    pub process: String,
+    pub kind: Kind,
+    pub verb: Verb,
+    pub value: Value,
+    /// What went wrong.
+    pub error: Option<Value>,
+}
+
+/// Whether a line has a type of event after what is no keyword: the nemesis, `:nemesis :info`, is none of the clients,
+/// and `{:type :ok …}` is a result, not an event.
+pub(super) fn looks_like_one(line: &str) -> bool {
+    let words: Vec<&str> = line.split_whitespace().take(WORDS_MAX).collect();
+    words.iter().enumerate().any(|(at, word)| {
+        let is_kind = word.strip_prefix(':').is_some_and(|name| Kind::from_name(name).is_ok());
+        let keyword_before = at > 0 && words[at - 1].starts_with([':', '{']);
+        is_kind && !keyword_before && words.get(at + 1).is_none_or(|next| next.starts_with(':'))
+    })
+}
+
+/// Behind so many words no event begins.
+const WORDS_MAX: usize = 40;
+
+/// Whether a line is one of `history.txt`: a process, a type, an operation.
+pub(super) fn is_one(line: &str) -> bool {
+    let mut words = line.split_whitespace();
+    let process = words.next().is_some_and(|word| word.starts_with(':') || word.parse::<u64>().is_ok());
+    let kind = words.next().and_then(|word| word.strip_prefix(':')).is_some_and(|name| Kind::from_name(name).is_ok());
+    process && kind && words.next().is_some_and(|word| word.starts_with(':'))
+}
+
+/// Reads `history.txt`.
+pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
+    let mut events = Events::default();
+    let mut offset = 0;
+    for (line, number) in text.split_inclusive('\n').zip(1..) {
+        if mistakes.are_enough() {
+            break;
+        }
+        let span = offset + (line.len() - line.trim_start().len())..offset + line.trim_end().len();
+        offset += line.len();
+        if line.trim().is_empty() {
+            continue;
+        }
+        match parse(&text[span.clone()]) {
+            Ok(Some(Parts { process, kind, verb, value, .. })) => {
+                events
+                    .add(Event { process, kind, verb, value, key: None, refused: false, span, line: number }, mistakes);
+            }
+            Ok(None) if line.trim_start().starts_with(':') => events.skipped += 1,
+            Ok(None) => {
+                let help = "the process of a client is a number, any other a keyword such as :nemesis";
+                mistakes.add(span, "this line is no event: its process is no number", "whose?", help);
+            }
+            Err((wrong, help)) => {
+                mistakes.add(span.start + wrong.span.start..span.start + wrong.span.end, wrong.message, "here", &help);
+            }
+        }
+    }
+    events.finish(Format::JepsenText)
+}
+
+/// `None`: not an event of a client. A mistake comes with how to fix it.
+pub(super) fn parse(text: &str) -> Result<Option<Parts>, (Wrong, String)> {
+    let mut reader = Reader::new(text);
+    let example = || "a line goes on like this: 0 :invoke :write 3".to_owned();
+    let mut next = |what: &str| -> Result<(Value, Range<usize>), (Wrong, String)> {
+        let missing = |at: usize| (Wrong { span: at..at, message: format!("the {what} is missing") }, example());
+        reader.peek().map_err(|wrong| (wrong, example()))?;
+        let begin = reader.position();
+        let value = reader.value().map_err(|wrong| (wrong, example()))?.ok_or_else(|| missing(text.len()))?;
+        Ok((value, begin..reader.position()))
+    };
+    let (process, _) = next("process")?;
+    if !process.is_number() {
+        return Ok(None);
+    }
+    let (kind, kind_at) = next("type")?;
+    let (verb, verb_at) = next("operation")?;
+    let (value, _) = next("value")?;
+    // Errors are whatever a client's author made them, and not always EDN.
+    let error = next("error").ok().map(|(error, _)| error);
+    let name = kind.as_str().unwrap_or_default();
+    let kind = Kind::from_name(name)
+        .map_err(|help| (Wrong { span: kind_at, message: format!("`{name}` is no type of event") }, help))?;
+    let name = verb.as_str().unwrap_or_default();
+    let verb = Verb::from_name(name).or(is_transaction(&value).then_some(Verb::Txn)).ok_or_else(|| {
+        let message = format!("`{name}` is no operation");
+        (Wrong { span: verb_at, message }, suggestion(name, &Verb::ALL.map(Verb::name)))
+    })?;
+    Ok(Some(Parts { process: process.to_string(), kind, verb, value, error }))
+}

@@ -1,0 +1,173 @@
+//! From events (an operation is invoked, an operation is completed) to operations.
+//!
+//! Time is the number of the event: the order of events is all that such a history says. A process does one thing at
+//! a time, so a completion belongs to what its process invoked last. What is never completed stays unknown.
+
+use std::{collections::BTreeMap, ops::Range};
+
+use ferret_text::problem::suggestion;
+use serde_json::Value;
+
+use super::{
+    history::{Format, History, Names, Operation, Outcome, plain},
+    micro_operations::{is_transaction, name_transactions},
+    mistakes::Mistakes,
+    model::Verb,
+};
+
+/// One line or map of a history.
+pub(super) struct Event {
+    pub process: String,
+    pub kind: Kind,
+    pub verb: Verb,
+    pub value: Value,
+    pub key: Option<Value>,
+    /// A compare-and-set that "fails" since it has found another value, rather than without effect.
+    pub refused: bool,
+    pub span: Range<usize>,
+    pub line: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Invoke,
+    Ok,
+    Fail,
+    Info,
+}
+
+impl Kind {
+    const NAMES: [&'static str; 4] = ["invoke", "ok", "fail", "info"];
+
+    pub fn from_name(name: &str) -> Result<Self, String> {
+        match name {
+            "invoke" => Ok(Self::Invoke),
+            "ok" => Ok(Self::Ok),
+            "fail" => Ok(Self::Fail),
+            "info" => Ok(Self::Info),
+            _ => Err(suggestion(name, &Self::NAMES)),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Events {
+    operations: Vec<Operation>,
+    processes: Names,
+    keys: Names,
+    /// Per process: the operation that it has under way.
+    under_way: BTreeMap<u32, usize>,
+    count: u64,
+    /// What every invocation carried is a pair, `[key value]`, and at least one said so clearly.
+    pairs: Pairs,
+    /// What was no event of a client.
+    pub skipped: usize,
+}
+
+#[derive(Default)]
+struct Pairs {
+    broken: bool,
+    clear: bool,
+}
+
+impl Events {
+    pub fn add(&mut self, event: Event, mistakes: &mut Mistakes) {
+        let Event { process, kind, verb, value, key, refused, span, line } = event;
+        let process_name = process;
+        let process = self.processes.number(&process_name);
+        let at = self.count;
+        self.count += 1;
+        if kind == Kind::Invoke {
+            self.pairs.see(verb, &value);
+            let key = key.map(|key| self.keys.number(&plain(&key)));
+            if let Some(&other) = self.under_way.get(&process) {
+                let line = self.operations[other].lines.0;
+                let message = format!("process {process_name} is still busy with what it invoked at line {line}");
+                let help = "a process does one thing at a time; after an :info it may go on under a new number";
+                mistakes.add(span, message, "invoked too early", help);
+                return;
+            }
+            self.under_way.insert(process, self.operations.len());
+            self.operations.push(Operation {
+                process,
+                key,
+                verb,
+                value,
+                refused: false,
+                start: at,
+                end: None,
+                outcome: Outcome::Unknown,
+                span,
+                lines: (line, line),
+            });
+            return;
+        }
+        let Some(index) = self.under_way.remove(&process) else {
+            let message = format!("process {process_name} completes what it has not invoked");
+            mistakes.add(span, message, "nothing is under way", "is the beginning of the history missing?");
+            return;
+        };
+        let operation = &mut self.operations[index];
+        if operation.verb != verb {
+            let message =
+                format!("process {process_name} completes {}, but invoked {}", verb.name(), operation.verb.name());
+            mistakes.add(span, message, "another operation", "");
+            return;
+        }
+        operation.lines.1 = line;
+        operation.outcome = match kind {
+            Kind::Fail if refused => {
+                operation.refused = true;
+                Outcome::Ok
+            }
+            Kind::Fail => Outcome::Failed,
+            Kind::Info | Kind::Invoke => return,
+            Kind::Ok => {
+                if !value.is_null() {
+                    operation.value = value;
+                }
+                operation.span = span;
+                Outcome::Ok
+            }
+        };
+        operation.end = Some(at);
+    }
+
+    pub fn finish(mut self, format: Format) -> History {
+        if self.pairs.clear && !self.pairs.broken {
+            for operation in &mut self.operations {
+                let Value::Array(pair) = &mut operation.value else { continue };
+                let value = if pair.len() == 3 { pair.split_off(1).into() } else { pair.pop().unwrap_or_default() };
+                operation.key = pair.pop().map(|key| self.keys.number(&plain(&key)));
+                operation.value = value;
+            }
+        }
+        name_transactions(&mut self.operations);
+        History {
+            format,
+            operations: self.operations,
+            processes: self.processes.names,
+            keys: self.keys.names,
+            model: None,
+            other_kinds: Vec::new(),
+            skipped: self.skipped,
+        }
+    }
+}
+
+impl Pairs {
+    /// What `jepsen.independent` makes of values: `[key value]`. A compare-and-set's own value is a pair already; some
+    /// write its key before its two values.
+    fn see(&mut self, verb: Verb, value: &Value) {
+        match (verb, value.as_array().map(Vec::as_slice)) {
+            (Verb::Cas, Some([_, Value::Array(inner)])) if inner.len() == 2 => self.clear = true,
+            (Verb::Cas, Some([_, _, _])) => {}
+            (Verb::Cas, _) => self.broken = true,
+            _ if is_transaction(value) => self.broken = true,
+            (_, Some([_, inner])) if inner.is_null() || is_transaction(inner) => self.clear = true,
+            (Verb::Txn, _) => self.broken = true,
+            (_, Some([_, _])) => {}
+            _ => self.broken = true,
+        }
+    }
+}

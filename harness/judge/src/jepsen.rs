@@ -1,0 +1,182 @@
+//! Jepsen's history: one map per event, all in one vector or one after the other, as EDN or as JSON.
+//!
+//! `:type` is `:invoke`, `:ok`, `:fail` (it had no effect) or `:info` (nobody knows), `:f` the operation, `:value` its
+//! argument or result, `:process` a number. Events of processes with a keyword in place of a number (the nemesis) are
+//! skipped and counted. [`jepsen_json`](super::jepsen_json) finds the maps in JSON.
+//! <https://github.com/jepsen-io/history> describes the structure.
+//!
+//! The maps with a `:key` among Porcupine's test data are the same, but that a missing value reads as `""`.
+
+use std::ops::Range;
+
+use ferret_text::problem::suggestion;
+use serde_json::Value;
+
+use super::{
+    edn::{Entries, Reader, Wrong},
+    events::{Event, Events, Kind},
+    history::{Format, History},
+    micro_operations::is_transaction,
+    mistakes::Mistakes,
+    model::Verb,
+};
+
+pub(super) fn read(text: &str, format: Format, mistakes: &mut Mistakes) -> History {
+    let mut events = Events::default();
+    let mut reader = Reader::new(text);
+    if let Err(Wrong { span, message }) = read_maps(text, &mut reader, &mut events, mistakes) {
+        mistakes.add(span, message, "here", "a history is a sequence of maps, such as {:type :invoke, :f :read, …}");
+    }
+    events.finish(format)
+}
+
+fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes: &mut Mistakes) -> Result<(), Wrong> {
+    let opened = match reader.peek()? {
+        Some(open @ ('[' | '(')) => {
+            reader.skip(open);
+            Some((reader.position() - 1, if open == '[' { ']' } else { ')' }))
+        }
+        _ => None,
+    };
+    let (mut line, mut counted) = (1, 0);
+    while !mistakes.are_enough() {
+        match (reader.peek()?, opened) {
+            (None, None) => break,
+            (None, Some((open, _))) => {
+                return Err(Wrong { span: open..open + 1, message: "this is never closed".to_owned() });
+            }
+            (Some(next), Some((_, close))) if next == close => {
+                reader.skip(next);
+                match reader.peek()? {
+                    None => break,
+                    Some(more) => {
+                        let at = reader.position();
+                        let message = "the history is closed, but the file goes on".to_owned();
+                        return Err(Wrong { span: at..at + more.len_utf8(), message });
+                    }
+                }
+            }
+            _ => {}
+        }
+        let begin = reader.position();
+        line += text[counted..begin].matches('\n').count() as u32;
+        counted = begin;
+        let Some(entries) = reader.map()? else { break };
+        let span = begin..reader.position();
+        match event(text, entries, span.clone(), line, Syntax::Edn) {
+            Ok(Some(event)) => events.add(event, mistakes),
+            Ok(None) => events.skipped += 1,
+            Err(Mistake { at, message, label, help }) => {
+                let at = at.map_or(span, |at| at);
+                mistakes.add(at, message, label, &help);
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) struct Mistake {
+    /// `None`: the whole event.
+    pub at: Option<Range<usize>>,
+    pub message: String,
+    pub label: &'static str,
+    pub help: String,
+}
+
+/// How a map writes its keys and its keywords.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Syntax {
+    Edn,
+    Json,
+}
+
+impl Syntax {
+    /// A field with an example of its value: `:f :read`, `"f": "read"`.
+    fn field(self, name: &str, value: &str) -> String {
+        match self {
+            Self::Edn => format!(":{name} {value}"),
+            Self::Json => format!(
+                "\"{name}\": {}",
+                value.strip_prefix(':').map_or(value.to_owned(), |word| format!("\"{word}\""))
+            ),
+        }
+    }
+
+    /// Whose event it is; `None`: not a client's. `raw`: how the file writes it.
+    fn process(self, process: &Value, raw: &str) -> Result<Option<String>, ()> {
+        match (self, process) {
+            (_, Value::Number(number)) => Ok(Some(number.to_string())),
+            (Self::Edn, _) if raw.starts_with(':') => Ok(None),
+            // JSON has no keywords: only a name can tell who is no client.
+            (Self::Json, Value::String(name)) if name.starts_with(':') || name == "nemesis" => Ok(None),
+            (Self::Json, Value::String(name)) if !name.is_empty() => Ok(Some(name.clone())),
+            _ => Err(()),
+        }
+    }
+}
+
+/// `None`: an event of the nemesis.
+pub(super) fn event(
+    text: &str,
+    entries: Entries,
+    span: Range<usize>,
+    line: u32,
+    syntax: Syntax,
+) -> Result<Option<Event>, Mistake> {
+    let (mut process, mut kind, mut verb, mut value, mut key) = (None, None, None, None, None);
+    for (name, given, at) in entries {
+        match name.as_str() {
+            "process" => process = Some((given, at)),
+            "type" => kind = Some((given, at)),
+            "f" => verb = Some((given, at)),
+            "value" => value = Some(given),
+            "key" => key = Some(given),
+            _ => {}
+        }
+    }
+    let missing = |name: &str, example: &str| Mistake {
+        at: None,
+        message: format!("an event has no {}", syntax.field(name, "").trim_end_matches([':', ' '])),
+        label: "in this map",
+        help: format!("such as {}", syntax.field(name, example)),
+    };
+    let (process, process_at) = process.ok_or_else(|| missing("process", "0"))?;
+    let process = match syntax.process(&process, &text[process_at.clone()]) {
+        Ok(Some(process)) => process,
+        Ok(None) => return Ok(None),
+        Err(()) => {
+            return Err(Mistake {
+                at: Some(process_at),
+                message: "the :process of an event is no number".to_owned(),
+                label: "whose?",
+                help: "the process of a client is a number, any other a keyword such as :nemesis".to_owned(),
+            });
+        }
+    };
+    let (kind, kind_at) = kind.ok_or_else(|| missing("type", ":invoke"))?;
+    let (verb, verb_at) = verb.ok_or_else(|| missing("f", ":read"))?;
+    let word = |value: &Value| value.as_str().unwrap_or_default().trim_start_matches(':').to_owned();
+    let kind = Kind::from_name(&word(&kind)).map_err(|help| Mistake {
+        at: Some(kind_at),
+        message: format!("an event has an unknown {}", syntax.field("type", "").trim_end_matches([':', ' '])),
+        label: "unknown type",
+        help,
+    })?;
+    let is_transaction = value.as_ref().is_some_and(is_transaction);
+    let verb = Verb::from_name(&word(&verb)).or(is_transaction.then_some(Verb::Txn)).ok_or_else(|| Mistake {
+        at: Some(verb_at),
+        message: format!("an event has an unknown {}", syntax.field("f", "").trim_end_matches([':', ' '])),
+        label: "unknown operation",
+        help: suggestion(&word(&verb), &Verb::ALL.map(Verb::name)),
+    })?;
+    // Nothing that came out is written as nil; an invocation of a read has nothing to say.
+    if kind == Kind::Ok && verb.returns() && value.is_none() {
+        let nothing = if syntax == Syntax::Edn { "nil, if nothing came out" } else { "null, if nothing came out" };
+        return Err(missing("value", nothing));
+    }
+    if kind == Kind::Invoke && verb.takes() && value.is_none() {
+        return Err(missing("value", "1"));
+    }
+    let value = value.unwrap_or(Value::Null);
+    Ok(Some(Event { process, kind, verb, value, key, refused: false, span, line }))
+}

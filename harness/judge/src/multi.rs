@@ -1,0 +1,142 @@
+//! Several registers that are read and written together: `[["r", key, value], ["w", key, value], …]`.
+//!
+//! Registers that no transaction names together, directly or through others, are independent objects.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::{
+    history::{Names, plain},
+    micro_operations,
+    micro_operations::{Kind, MicroOperation, SHAPE},
+    search::{Object, mix},
+    shortened::shortened,
+    values::Values,
+};
+
+/// Registers and values by number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Access {
+    Read { key: u32, value: u32 },
+    Write { key: u32, value: u32 },
+}
+
+impl Access {
+    pub fn key(self) -> u32 {
+        let (Self::Read { key, .. } | Self::Write { key, .. }) = self;
+        key
+    }
+}
+
+pub(super) type Action = Vec<Access>;
+
+pub(super) struct Registers<'v> {
+    pub initial: u32,
+    /// What is not here is initial.
+    pub written: BTreeMap<u32, u32>,
+    pub fingerprint: u128,
+    pub keys: &'v [String],
+    pub values: &'v Values,
+}
+
+impl Registers<'_> {
+    fn get(&self, key: u32) -> u32 {
+        self.written.get(&key).copied().unwrap_or(self.initial)
+    }
+
+    fn set(&mut self, key: u32, value: u32) {
+        let before = self.written.insert(key, value).unwrap_or(self.initial);
+        // So that a register that is initial again counts as one that has never been written.
+        for value in [before, value].into_iter().filter(|value| *value != self.initial) {
+            self.fingerprint ^= mix(u64::from(key), u64::from(value));
+        }
+    }
+}
+
+impl Object for Registers<'_> {
+    type Action = Action;
+    /// What the written registers held, in order.
+    type Undo = Vec<(u32, u32)>;
+
+    fn apply(&mut self, action: &Action) -> Option<Self::Undo> {
+        let mut undo = Vec::new();
+        for access in action {
+            match *access {
+                Access::Read { key, value } if self.get(key) != value => {
+                    self.undo(action, undo);
+                    return None;
+                }
+                Access::Read { .. } => {}
+                Access::Write { key, value } => {
+                    undo.push((key, self.get(key)));
+                    self.set(key, value);
+                }
+            }
+        }
+        Some(undo)
+    }
+
+    fn undo(&mut self, _: &Action, undo: Self::Undo) {
+        for (key, before) in undo.into_iter().rev() {
+            self.set(key, before);
+        }
+    }
+
+    fn fingerprint(&self) -> u128 {
+        self.fingerprint
+    }
+
+    fn describe(&self) -> String {
+        let shown = self.written.iter().take(6);
+        let shown: Vec<String> = shown
+            .map(|(key, value)| format!("{} is {}", self.keys[*key as usize], self.values.value(*value)))
+            .collect();
+        if shown.is_empty() { "nothing has been written".to_owned() } else { shortened(&shown.join(", ")) }
+    }
+
+    fn only_looks(action: &Action) -> bool {
+        action.iter().all(|access| matches!(access, Access::Read { .. }))
+    }
+}
+
+/// The accesses of a transaction; reads of unknown result are left out. `nil_is_unknown`: so are those of
+/// nothing, where they are written as Knossos does.
+pub(super) fn accesses(
+    value: &Value,
+    known: bool,
+    nil_is_unknown: bool,
+    keys: &mut Names,
+    values: &mut Values,
+) -> Result<Action, &'static str> {
+    let mut action = Action::new();
+    for MicroOperation { kind, key, value, of_knossos } in micro_operations::parse(value).ok_or(SHAPE)? {
+        let key = keys.number(&plain(key));
+        match kind {
+            Kind::Read if !known || (nil_is_unknown && of_knossos && value.is_null()) => {}
+            Kind::Read => action.push(Access::Read { key, value: values.number(value) }),
+            Kind::Write => action.push(Access::Write { key, value: values.number(value) }),
+            Kind::Append => return Err("registers are written, lists appended to: --model list-append has those"),
+        }
+    }
+    Ok(action)
+}
+
+/// Numbers the groups of keys that are named together, per key.
+pub(super) fn groups<'a>(actions: impl Iterator<Item = &'a Action>, keys: usize) -> Vec<u32> {
+    let mut parents: Vec<u32> = (0..keys as u32).collect();
+    fn root(parents: &mut [u32], mut key: u32) -> u32 {
+        while parents[key as usize] != key {
+            parents[key as usize] = parents[parents[key as usize] as usize];
+            key = parents[key as usize];
+        }
+        key
+    }
+    for action in actions {
+        for pair in action.windows(2) {
+            let (a, b) = (root(&mut parents, pair[0].key()), root(&mut parents, pair[1].key()));
+            parents[a.max(b) as usize] = a.min(b);
+        }
+    }
+    (0..keys as u32).map(|key| root(&mut parents, key)).collect()
+}

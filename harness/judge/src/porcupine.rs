@@ -1,0 +1,142 @@
+//! The text logs among Porcupine's test data, and those of Jepsen in general.
+//!
+//! One kind is the terminal output of a Jepsen test of etcd, one event per line: `INFO  jepsen.util - 0 :invoke :read
+//! nil`. Newer Jepsen writes more before, has a colon after `jepsen.util`, or calls it `jepsen.print`. Lines of other
+//! loggers and of the nemesis are skipped and counted; what looks like an operation is skipped only if it repeats one:
+//! at the end of a log, checkers print what they found. A compare-and-set that `:fail`s with its values has found
+//! another one, which is a fact to be checked; any other `:fail`, such as `:fail :cas :timed-out`, is an operation
+//! without effect.
+//!
+//! The other kind is that of maps with a `:key`, which [`jepsen`](super::jepsen) reads.
+
+use std::{collections::BTreeSet, ops::Range};
+
+use super::{
+    event_line,
+    event_line::{Parts, looks_like_one},
+    events::{Event, Events, Kind},
+    history::{Format, History},
+    jepsen,
+    mistakes::Mistakes,
+    model::Verb,
+};
+
+const LOGGERS: [&str; 2] = ["jepsen.util", "jepsen.print"];
+const EXAMPLE: &str = "an operation looks like this: INFO  jepsen.util - 0 :invoke :write 3";
+
+/// With this begins what a checker found: `Not linearizable. Linearizable prefix was:`, and then operations.
+const REPORT: &str = "inearizable";
+
+/// What the logger of operations wrote in a line.
+fn logged(line: &str) -> Option<&str> {
+    // `jepsen.util$fn` in a stack trace and `jepsen.util.Lock` in the test's options are not the logger.
+    let mut rests = LOGGERS.iter().filter_map(|logger| line.split_once(logger)).map(|(_, rest)| rest);
+    let rest = rests.find(|rest| !rest.starts_with(['$', '.', '/']))?;
+    Some(rest.trim_start_matches(|c: char| c.is_whitespace() || "-:".contains(c)))
+}
+
+/// Whether a line is an event written by the logger, as opposed to a string or a comment that quotes one.
+pub(super) fn is_logged_event(line: &str) -> bool {
+    let is_quoted = |rest: &str| line[..line.len() - rest.len()].contains('"') || line.trim_start().starts_with(';');
+    logged(line).is_some_and(|rest| event_line::is_one(rest) && !is_quoted(rest))
+}
+
+/// Whether a line is one of a Jepsen log.
+pub(super) fn is_log_line(line: &str) -> bool {
+    !line.trim_start().starts_with(['{', '[', '(', '"']) && logged(line).is_some() || is_logged_event(line)
+}
+
+/// A line that looks like an operation, but not of the logger.
+struct Stray {
+    span: Range<usize>,
+    parts: Option<Parts>,
+}
+
+pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
+    if !text.lines().any(is_log_line) {
+        return jepsen::read(text, Format::Porcupine, mistakes);
+    }
+    let mut events = Events::default();
+    let mut strays: Vec<Stray> = Vec::new();
+    let (mut offset, mut is_report) = (0, false);
+    for (line, number) in text.split_inclusive('\n').zip(1..) {
+        if mistakes.are_enough() {
+            break;
+        }
+        let begin = offset;
+        offset += line.len();
+        let Some(rest) = logged(line) else {
+            is_report |= line.contains(REPORT);
+            let span = begin + (line.len() - line.trim_start().len())..begin + line.trim_end().len();
+            if looks_like_one(line) && !is_report {
+                let parts = event_line::parse(&text[span.clone()]).ok().flatten();
+                strays.push(Stray { span, parts });
+            } else if !span.is_empty() {
+                events.skipped += 1;
+            }
+            continue;
+        };
+        let rest = rest.trim_end();
+        let begin = begin + (rest.as_ptr() as usize - line.as_ptr() as usize);
+        let span = begin..begin + rest.len();
+        match event_line::parse(rest) {
+            Ok(Some(parts)) => {
+                let refused = is_refusal(&parts);
+                let Parts { process, kind, verb, value, .. } = parts;
+                events.add(Event { process, kind, verb, value, key: None, refused, span, line: number }, mistakes);
+            }
+            Ok(None) if looks_like_one(line) => {
+                let help = "the process of a client is a number, any other a keyword such as :nemesis";
+                mistakes.add(span, "this looks like an operation, but its process is no number", "whose?", help);
+            }
+            Ok(None) => events.skipped += 1,
+            Err((wrong, help)) => {
+                let at = begin + wrong.span.start..begin + wrong.span.end;
+                mistakes.add(at, wrong.message, "here", &help);
+            }
+        }
+    }
+    let repeats = strays.len();
+    let mut history = events.finish(Format::Porcupine);
+    for span in unknown(strays, &history) {
+        if mistakes.are_enough() {
+            break;
+        }
+        let message = format!("this looks like an operation, but not of the logger `{}`", LOGGERS[0]);
+        mistakes.add(span, message, "cannot be read", EXAMPLE);
+    }
+    history.skipped += repeats;
+    history
+}
+
+/// Whether a compare-and-set has found another value. What timed out says so in place of the two values or behind them.
+fn is_refusal(Parts { kind, verb, value, error, .. }: &Parts) -> bool {
+    let has_values = value.as_array().is_some_and(|pair| pair.len() == 2);
+    let mismatch = |error: &serde_json::Value| error.to_string().contains("mismatch");
+    *kind == Kind::Fail && *verb == Verb::Cas && has_values && error.as_ref().is_none_or(mismatch)
+}
+
+/// The lines that do not repeat an operation of the history. A checker prints invocations with what came out.
+fn unknown(strays: Vec<Stray>, history: &History) -> Vec<Range<usize>> {
+    if strays.is_empty() {
+        return Vec::new();
+    }
+    let operations = history.operations.iter();
+    let known: BTreeSet<(&str, Verb, String)> = operations
+        .map(|operation| {
+            let process = history.processes[operation.process as usize].as_str();
+            (process, operation.verb, operation.value.to_string())
+        })
+        .collect();
+    let is_known = |Parts { process, kind, verb, value, .. }: &Parts| {
+        let any = || {
+            history
+                .operations
+                .iter()
+                .any(|one| one.verb == *verb && history.processes[one.process as usize] == *process)
+        };
+        known.contains(&(process, *verb, value.to_string())) || (*kind != Kind::Ok && value.is_null() && any())
+    };
+    let unknown = strays.into_iter().filter(|stray| !stray.parts.as_ref().is_some_and(is_known));
+    unknown.map(|stray| stray.span).collect()
+}

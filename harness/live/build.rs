@@ -1,0 +1,42 @@
+//! Compiles `preload`, the library that injects disk and clock faults into real nodes. The crate embeds it.
+
+use std::{
+    env, fs, io,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+fn main() {
+    println!("cargo::rerun-if-changed=preload");
+    let library = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("preload.so");
+    if let Err(why) = preload(&library) {
+        // `ferret live` says which steps it cannot do without it.
+        println!("cargo::warning=disks and clocks of real nodes cannot be disturbed: {why}");
+        fs::write(&library, []).expect("cargo's folder takes files");
+    }
+}
+
+/// # Errors
+/// Why it cannot be had here.
+fn preload(library: &Path) -> io::Result<()> {
+    let is = |name: &str, value: &str| env::var(name).is_ok_and(|found| found == value);
+    if !(is("CARGO_CFG_TARGET_OS", "linux")
+        && is("CARGO_CFG_TARGET_ENV", "gnu")
+        && is("CARGO_CFG_TARGET_POINTER_WIDTH", "64"))
+    {
+        return Err(io::Error::other("that takes Linux with the GNU C library, on 64 bits"));
+    }
+    let mut compiler = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
+    compiler.args(["--edition=2024", "--crate-name=preload", "--crate-type=cdylib", "preload/main.rs", "-o"]);
+    compiler.arg(library);
+    compiler.args(["-Copt-level=s", "-Cpanic=abort", "-Clto=fat", "-Ccodegen-units=1", "-Cstrip=symbols"]);
+    if let Some(target) = env::var_os("TARGET") {
+        compiler.arg("--target").arg(target);
+    }
+    if let Ok(linker) = env::var("RUSTC_LINKER") {
+        compiler.arg(format!("-Clinker={linker}"));
+    }
+    let told = compiler.output()?;
+    let why = || io::Error::other(String::from_utf8_lossy(&told.stderr).into_owned());
+    if told.status.success() { Ok(()) } else { Err(why()) }
+}

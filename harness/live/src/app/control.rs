@@ -1,0 +1,122 @@
+//! What the application may ask Ferret for while it runs, over HTTP on this machine: a fault, an end to all of them, a
+//! verdict. Tests in any language cut, heal and ask.
+
+use std::{cell::RefCell, convert::Infallible, io, rc::Rc};
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{
+    Method, Request, Response, StatusCode,
+    body::{Bytes, Incoming},
+    header::{ALLOW, CONTENT_TYPE, HOST, ORIGIN},
+    server::conn::http1,
+    service::service_fn,
+};
+use hyper_util::rt::TokioIo;
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, sync::oneshot};
+
+use crate::real::spawn;
+
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// What was asked for.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Wish {
+    /// A step, as in a scenario's timeline, in JSON.
+    Fault(String),
+    Heal,
+    Verdict,
+    /// That the run ends.
+    End,
+}
+
+/// A reply, or why there is none: the asker's mistake.
+pub type Answer = Result<Value, String>;
+
+/// Takes the answer, or why the run cannot go on.
+type Asker = oneshot::Sender<Result<Answer, String>>;
+
+/// Wishes that wait, each with whom to answer.
+type Waiting = Rc<RefCell<Vec<(Wish, Asker)>>>;
+
+pub struct Control {
+    /// `http://127.0.0.1:PORT`.
+    pub url: String,
+    waiting: Waiting,
+}
+
+impl Control {
+    pub async fn open() -> io::Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = listener.local_addr()?.to_string();
+        let waiting = Waiting::default();
+        let (own, host) = (Rc::clone(&waiting), address.clone());
+        spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let (waiting, host) = (Rc::clone(&own), host.clone());
+                let serve = service_fn(move |request| {
+                    let (waiting, host) = (Rc::clone(&waiting), host.clone());
+                    async move { Ok::<_, Infallible>(respond(request, &host, &waiting).await) }
+                });
+                spawn(async move {
+                    // Whoever hangs up needs no answer.
+                    let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), serve).await;
+                });
+            }
+        });
+        Ok(Self { url: format!("http://{address}"), waiting })
+    }
+
+    pub fn is_asked(&self) -> bool {
+        !self.waiting.borrow().is_empty()
+    }
+
+    /// The oldest wish.
+    pub fn next(&self) -> Option<(Wish, Asker)> {
+        let mut waiting = self.waiting.borrow_mut();
+        (!waiting.is_empty()).then(|| waiting.remove(0))
+    }
+}
+
+async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> Response<Full<Bytes>> {
+    let header = |name| request.headers().get(&name).and_then(|value| value.to_str().ok());
+    // A page in a browser is somebody else's program, and must not break anything here.
+    if header(ORIGIN).is_some() || header(HOST) != Some(host) {
+        return reply(StatusCode::FORBIDDEN, &json!({ "error": "this is for programs on this machine" }));
+    }
+    let (method, path) = (request.method().clone(), request.uri().path().to_owned());
+    let body = match Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await {
+        Ok(body) => String::from_utf8_lossy(&body.to_bytes()).into_owned(),
+        Err(error) => return reply(StatusCode::BAD_REQUEST, &json!({ "error": error.to_string() })),
+    };
+    let (allowed, wish) = match path.as_str() {
+        "/faults" => (Method::POST, Wish::Fault(body)),
+        "/heal" => (Method::POST, Wish::Heal),
+        "/end" => (Method::POST, Wish::End),
+        "/verdict" => (Method::GET, Wish::Verdict),
+        _ => {
+            let known = "there are POST /faults, POST /heal, POST /end and GET /verdict";
+            return reply(StatusCode::NOT_FOUND, &json!({ "error": known }));
+        }
+    };
+    if method != allowed {
+        let mut refused = reply(StatusCode::METHOD_NOT_ALLOWED, &json!({ "error": format!("{path} takes {allowed}") }));
+        refused.headers_mut().extend(allowed.as_str().parse().map(|allowed| (ALLOW, allowed)));
+        return refused;
+    }
+    let (sender, answer) = oneshot::channel();
+    waiting.borrow_mut().push((wish, sender));
+    match answer.await {
+        Ok(Ok(Ok(answer))) => reply(StatusCode::OK, &answer),
+        Ok(Ok(Err(why))) => reply(StatusCode::UNPROCESSABLE_ENTITY, &json!({ "error": why })),
+        Ok(Err(why)) => reply(StatusCode::INTERNAL_SERVER_ERROR, &json!({ "error": why })),
+        Err(_) => reply(StatusCode::SERVICE_UNAVAILABLE, &json!({ "error": "the run is over" })),
+    }
+}
+
+fn reply(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::new(Bytes::from(format!("{body}\n"))));
+    *response.status_mut() = status;
+    response.headers_mut().extend("application/json".parse().map(|kind| (CONTENT_TYPE, kind)));
+    response
+}

@@ -1,0 +1,82 @@
+//! Converts a recording into a history, for reports, exports and `ferret explain`.
+//!
+//! A history has one message for each queue of a publish. A publish without a queue gets one that names its address.
+
+use std::collections::BTreeMap;
+
+use ferret_history::{Delivery, Event, EventKind, History, MessageId, PublishOutcome, QueueId};
+use warren_platform::NodeId;
+
+use super::{ledger::Ledger, recording::Seen};
+
+pub fn history(ledger: &Ledger<'_>, nodes: Vec<NodeId>) -> History {
+    let recording = ledger.evidence.recording;
+    // Queues that only the definitions name are left out.
+    let (mut queues, mut ids) = (Vec::new(), BTreeMap::new());
+    let mut id_of = |queue: Result<QueueId, String>| {
+        *ids.entry(queue).or_insert_with_key(|queue: &Result<QueueId, String>| {
+            queues.push(queue.as_ref().map_or_else(String::clone, |queue| recording.queue(*queue).to_string()));
+            QueueId(queues.len() as u32 - 1)
+        })
+    };
+    let copies = |index: usize| {
+        let account = &ledger.accounts[index];
+        let publisher = recording.channel(account.publish.channel).client;
+        let routed =
+            account.entries.iter().enumerate().filter(|(position, entry)| *position == 0 || !entry.is_dead_letter);
+        (1..).zip(routed).map(move |(attempt, (_, entry))| {
+            (entry.queue, MessageId { publisher, sequence: index as u64 + 1, attempt })
+        })
+    };
+    let mut events = Vec::new();
+    for (at, seen) in &recording.seen {
+        let mut push = |kind| events.push(Event { at: *at, kind });
+        match *seen {
+            Seen::Event(ref kind) => {
+                let mut kind = kind.clone();
+                if let EventKind::Subscribe { queue, .. }
+                | EventKind::Subscribed { queue, .. }
+                | EventKind::Cancel { queue, .. }
+                | EventKind::Unsubscribed { queue, .. }
+                | EventKind::Get { queue, .. }
+                | EventKind::GetReply { queue, .. } = &mut kind
+                {
+                    *queue = id_of(Ok(*queue));
+                }
+                push(kind);
+            }
+            Seen::Published { index, confirms, .. } => {
+                let publish = &recording.publishes[index];
+                for (queue, message) in copies(index) {
+                    if queue.is_none() {
+                        push(EventKind::Unowed { message });
+                    }
+                    let queue = id_of(queue.ok_or_else(|| match &*publish.address.exchange.name {
+                        "" => "the default exchange".to_owned(),
+                        _ => format!("exchange {}", publish.address.exchange),
+                    }));
+                    push(EventKind::Publish { message, queue, channel: publish.channel });
+                    if !(confirms || publish.returned && publish.mandatory) {
+                        push(EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown });
+                    }
+                }
+            }
+            Seen::Outcome { index, outcome } => {
+                copies(index).for_each(|(_, message)| push(EventKind::PublishOutcome { message, outcome }))
+            }
+            Seen::Delivered { index, channel } => {
+                let seen = &recording.deliveries[index];
+                let copy = |index| {
+                    copies(index).find(|(queue, _)| *queue == Some(seen.queue)).or_else(|| copies(index).next())
+                };
+                let (message, queue) = (seen.publish.and_then(copy).map(|(_, message)| message), id_of(Ok(seen.queue)));
+                let delivery = Delivery { message, redelivered: seen.redelivered, delivery_count: None, tag: seen.tag };
+                push(match seen.by_get {
+                    true => EventKind::GetReply { channel, queue, delivery: Some(delivery) },
+                    false => EventKind::Deliver { channel, queue, delivery },
+                });
+            }
+        }
+    }
+    History { clients: recording.clients.clone(), queues, nodes, events, ..History::default() }
+}

@@ -1,0 +1,204 @@
+//! Runs the user's application, in any language, against a real cluster under a scenario.
+//!
+//! The application connects to a `proxy` in front of each node. A `tracker` follows each connection, puts a `mark` on
+//! each message, and writes the `recording`. At the end, the `drain` empties the queues. The `ledger` routes every
+//! publish through the `topology` and gives it a fate, and the `findings` judge the broker and the application by it.
+//! During the run, the application can ask for faults and for a verdict (`control`).
+
+mod client;
+mod control;
+mod drain;
+mod findings;
+mod history;
+mod hot;
+mod intervals;
+mod ledger;
+mod mark;
+mod message;
+mod pauses;
+mod process;
+mod proxy;
+mod recording;
+mod running;
+mod session;
+mod step;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod topology;
+mod tracker;
+
+use std::{
+    env,
+    ffi::{OsStr, OsString},
+    hash::{BuildHasher, RandomState},
+    io,
+    path::Path,
+    process::ExitStatus,
+    rc::Rc,
+    sync::atomic::AtomicBool,
+    time::Duration,
+};
+
+use ferret_history::History;
+use ferret_reports::{InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_scenario::Scenario;
+
+pub use self::findings::{REPEATS, UNCONFIRMED, were};
+use self::{
+    control::{Control, Wish},
+    recording::{Recorder, Recording},
+    running::Running,
+    session::Session,
+    tls::Tls,
+    topology::{Definitions, Exports},
+};
+use super::{
+    Broker, Live, LiveError,
+    ground::{Ground, STEP},
+    real,
+};
+
+/// What a command may be asked to do, and what it is told.
+pub struct App<'a> {
+    /// The program and its arguments. None: whoever wants to use the cluster is told where it is.
+    pub command: &'a [OsString],
+    /// Further names under which it finds something: `NAME` for the first node's URL, `NAME=AMQP_HOST` for another one
+    /// of [`VARIABLES`].
+    pub variables: &'a [String],
+    /// After this long it is asked to end (SIGTERM). `None`: it ends by itself.
+    pub lasts: Option<Duration>,
+}
+
+/// What a command finds in its environment.
+pub const VARIABLES: [&str; 8] =
+    ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT", "AMQPS_URL", "AMQPS_URLS", "AMQPS_CA", "FERRET_URL"];
+
+/// An application that does nothing with a broker within this time is played the timeline all the same.
+const START_LIMIT: Duration = Duration::from_secs(30);
+/// A command that was asked to end has so long to do it.
+const END_LIMIT: Duration = Duration::from_secs(10);
+
+/// Plays the scenario's timeline while the command runs, and does what it asks for.
+pub async fn play(
+    scenario: &Scenario,
+    seed: u64,
+    (broker, folder): (&Broker, &Path),
+    app: &App<'_>,
+    stop: &AtomicBool,
+) -> Result<(Live, MessageLedger), LiveError> {
+    if let [program, ..] = app.command
+        && !is_installed(program)
+    {
+        let what = format!("start {}", program.to_string_lossy());
+        return Err(LiveError::Io {
+            what,
+            source: io::Error::new(io::ErrorKind::NotFound, "there is no such program"),
+        });
+    }
+    let ground = Ground::prepare(scenario, (broker, folder), History::default()).await?;
+    let run = RandomState::new().hash_one(std::process::id()) as u32;
+    let recorder = Recorder::new(ground.began, run, !matches!(broker, Broker::Existing(..)));
+    let export = ground.definitions().await.or_else(|| ground.declared_definitions());
+    let exports =
+        Exports { before: export.map(|export| Definitions::read(export, &mut recorder.write())), after: None };
+    let control = Control::open().await.map_err(LiveError::io("open a port"))?;
+    let (mut urls, mut addresses) = (Vec::new(), Vec::new());
+    let (doors, tls) = (ground.doors(), Tls::new(folder)?);
+    for (&node, entrance) in &ground.cluster.entrances {
+        let address =
+            proxy::open(&recorder, node, entrance.clone(), &tls).await.map_err(LiveError::io("open a port"))?;
+        urls.push(doors[&node].url(&address));
+        addresses.push(address);
+    }
+    let mut running = Running::start(app.command, &variables(app, &urls, &addresses[0], &control.url, &tls.authority))?;
+    let end = app.lasts.map(|lasts| real::now() + lasts);
+    let rest = || end.map_or(Duration::MAX, |end| end.saturating_duration_since(real::now()));
+    let mut session = Session { ground, recorder: Rc::clone(&recorder), exports, scenario, seed, broker };
+    let needs_attention = || control.is_asked() || recorder.read().amqp_1_client.is_some();
+    let begun = || recorder.read().is_active() || running.is_over() || needs_attention();
+    let mut complete = session.ground.wait(stop, START_LIMIT.min(rest()), false, begun).await?;
+    session.ground.begin_faults(seed, None);
+    while complete {
+        complete = session.ground.wait(stop, rest(), true, || running.is_over() || needs_attention()).await?;
+        let Some((wish, asker)) = control.next() else { break };
+        let is_last = wish == Wish::End;
+        let answer = session.answer(wish).await;
+        // Whoever has hung up needs no answer.
+        let _ = asker.send(answer.as_ref().cloned().map_err(ToString::to_string));
+        if let Err(error) = answer {
+            // The answer is written by another task, which ends with this one.
+            real::sleep(STEP).await;
+            return Err(error);
+        }
+        if is_last {
+            break;
+        }
+    }
+    let serves = app.command.is_empty();
+    // To stop somebody who serves is the way to end it.
+    complete |= serves;
+    let over = serves || running.is_over();
+    let ending = session.ending(serves || !over);
+    if !over {
+        running.ask_to_end();
+        session.ground.wait(&AtomicBool::new(false), END_LIMIT, true, || running.is_over()).await?;
+    }
+    let status = running.end();
+    session.heal().await?;
+    session.drain().await;
+    let is_judged = !serves || recorder.read().amqp_1_client.is_some();
+    let command = is_judged.then(|| command_result(status.filter(|_| over), &recorder.read(), complete));
+    Ok(session.judged(ending, command, !complete))
+}
+
+/// Whether there is such a program, at that path or where programs are looked for.
+fn is_installed(program: &OsStr) -> bool {
+    let places = env::var_os("PATH").unwrap_or_default();
+    Path::new(program).components().count() > 1 && Path::new(program).exists()
+        || env::split_paths(&places).any(|place| place.join(program).exists())
+}
+
+/// What an application finds in its environment.
+fn variables(app: &App<'_>, urls: &[String], address: &str, control: &str, authority: &Path) -> Vec<(String, String)> {
+    let (host, port) = address.split_once(':').unwrap_or((address, "5672"));
+    let secure: Vec<String> = urls.iter().map(|url| url.replacen("amqp://", "amqps://", 1)).collect();
+    let values = [
+        urls[0].as_str(),
+        &urls.join(","),
+        host,
+        port,
+        &secure[0],
+        &secure.join(","),
+        &authority.display().to_string(),
+        control,
+    ];
+    let known: Vec<(String, String)> =
+        VARIABLES.iter().zip(values).map(|(name, value)| ((*name).to_owned(), value.to_owned())).collect();
+    let renamed = app.variables.iter().filter_map(|variable| {
+        let (name, of) = variable.split_once('=').unwrap_or((variable, VARIABLES[0]));
+        let (_, value) = known.iter().find(|(known, _)| known == of)?;
+        Some((name.to_owned(), value.clone()))
+    });
+    known.iter().cloned().chain(renamed).collect()
+}
+
+/// `status` is `None` if Ferret ended the command. `complete` is false if the run was interrupted.
+fn command_result(status: Option<ExitStatus>, recording: &Recording, complete: bool) -> InvariantResult {
+    let result = findings::holds("app-command", "the command ends well", 1, "commands");
+    let (verdict, why) = match (&recording.amqp_1_client, status.filter(|status| !status.success())) {
+        (Some(client), _) => (
+            InvariantVerdict::Undecided,
+            format!(
+                "{client} speaks AMQP 1.0, and Ferret follows only AMQP 0-9-1. Use a client library for AMQP 0-9-1"
+            ),
+        ),
+        (None, Some(status)) => (InvariantVerdict::Violated, format!("the command failed ({status})")),
+        (None, None) if recording.dials == 0 && complete => (
+            InvariantVerdict::Violated,
+            "the command never connected to the cluster: does it read AMQP_URL?".to_owned(),
+        ),
+        (None, None) => return result,
+    };
+    InvariantResult { verdict, explanation: Some(why), ..result }
+}

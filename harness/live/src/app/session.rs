@@ -1,0 +1,173 @@
+//! A run of somebody's application, from its first connection to the verdict on it, which it may ask for meanwhile.
+
+use std::{rc::Rc, sync::atomic::AtomicBool, time::Duration};
+
+use ferret_history::{Nanos, nanos};
+use ferret_reports::{InvariantResult, InvariantVerdict, MessageLedger, RunRecord};
+use ferret_scenario::{Action, Partition, Scenario};
+use serde_json::{Value, json};
+
+use super::{
+    client::Login,
+    control::{Answer, Wish},
+    drain::Drain,
+    findings::{Ending, findings},
+    history::history,
+    intervals::Disturbances,
+    ledger::{Evidence, Ledger},
+    pauses::standstills,
+    recording::Recorder,
+    step,
+    topology::{Definitions, Exports, Topology},
+};
+use crate::{
+    Broker, Live, LiveError,
+    ground::{Ground, STEP},
+};
+
+/// A node that was ended comes back within this time: RabbitMQ may take its time.
+const RETURN_LIMIT: Duration = Duration::from_secs(120);
+/// A step whose target is not known yet may take so long to begin.
+const BEGIN_LIMIT: Duration = Duration::from_secs(11);
+
+/// The drain waits at least this long for a missing message, even with a shorter `liveness`.
+const GRACE_MIN: Duration = Duration::from_secs(2);
+
+pub struct Session<'a> {
+    pub ground: Ground,
+    pub recorder: Rc<Recorder>,
+    pub exports: Exports,
+    pub scenario: &'a Scenario,
+    pub seed: u64,
+    pub broker: &'a Broker,
+}
+
+impl Session<'_> {
+    /// Does what the application wishes for.
+    pub async fn answer(&mut self, wish: Wish) -> Result<Answer, LiveError> {
+        match wish {
+            Wish::Fault(text) => self.begin_fault(&text).await,
+            Wish::Heal => {
+                self.heal().await?;
+                Ok(Ok(json!({ "healed": true })))
+            }
+            Wish::Verdict => {
+                let ending = self.ending(true);
+                self.heal().await?;
+                self.drain().await;
+                let (live, ledger) = self.judged(ending, None, false);
+                Ok(Ok(summary(&live.record, &ledger)))
+            }
+            Wish::End => Ok(Ok(json!({ "ended": true }))),
+        }
+    }
+
+    async fn begin_fault(&mut self, text: &str) -> Result<Answer, LiveError> {
+        let (scenario, step) = match step::read(self.scenario, self.broker, text) {
+            Ok(read) => read,
+            Err(why) => return Ok(Err(why)),
+        };
+        let names_nodes = !matches!(step.action, Action::Heal | Action::Partition(Partition::Ring));
+        let drawn = scenario.draw(self.seed);
+        let Some(fault) = drawn.into_iter().next().and_then(|drawn| self.ground.add_fault(step, drawn)) else {
+            return Ok(Err("the faults have not begun yet: publish or consume first".to_owned()));
+        };
+        // Whoever hears of it finds it done.
+        let end = self.ground.recorder.now().0 + nanos(BEGIN_LIMIT);
+        while !self.ground.has_begun(fault) {
+            if self.ground.recorder.now().0 > end {
+                self.ground.withdraw_fault(fault);
+                return Ok(Err("it has not begun: who leads the queue is not known".to_owned()));
+            }
+            self.ground.wait(&AtomicBool::new(false), STEP, true, || false).await?;
+        }
+        if names_nodes && self.ground.fault(fault).is_some_and(|fault| fault.nodes.is_empty()) {
+            self.ground.withdraw_fault(fault);
+            return Ok(Err("it hit no node: nobody leads its queue. Has a client declared it?".to_owned()));
+        }
+        if let Some(nothing) = self.ground.end_idle_fault(fault)? {
+            self.ground.withdraw_fault(fault);
+            return Ok(Err(format!("it did {nothing}")));
+        }
+        let description = self.ground.fault(fault).map(|fault| fault.description.clone());
+        Ok(Ok(json!({ "fault": description })))
+    }
+
+    /// Ends all faults, and waits until every node takes clients.
+    pub async fn heal(&mut self) -> Result<(), LiveError> {
+        let (nodes, limit) = (self.ground.cluster.nodes(), self.scenario.run.liveness.max(RETURN_LIMIT));
+        self.ground.heal()?;
+        // Each may have been about to end when it was taken for one that runs.
+        for _ in &nodes {
+            match self.ground.cluster.ready(&nodes, limit).await {
+                Err(LiveError::Ended { .. }) => self.ground.heal()?,
+                other => return other,
+            }
+        }
+        self.ground.cluster.ready(&nodes, limit).await
+    }
+
+    /// The application's work ends now.
+    pub fn ending(&self, is_cut_short: bool) -> Ending {
+        Ending { at: self.recorder.now(), is_cut_short, liveness: nanos(self.scenario.run.liveness) }
+    }
+
+    /// Reads the broker's definitions again, and empties the queues through the first node.
+    pub async fn drain(&mut self) {
+        let export = self.ground.definitions().await;
+        self.exports.after = export.map(|export| Definitions::read(export, &mut self.recorder.write()));
+        let (of_cluster, faults) = self.ground.so_far();
+        let (node, door) = self.ground.doors().pop_first().expect("a cluster has a node");
+        let entrance = &self.ground.cluster.entrances[&node];
+        let drain = Drain { recorder: &self.recorder, node, entrance, login: Login::of_url(&door.url(entrance)) };
+        let grace = nanos(self.scenario.run.liveness.max(GRACE_MIN));
+        drain.run(&self.exports, &Disturbances::of(&faults, &of_cluster), grace).await;
+    }
+
+    /// Judges the run so far. `command` is the result of the application's command.
+    pub fn judged(&self, ending: Ending, command: Option<InvariantResult>, stopped: bool) -> (Live, MessageLedger) {
+        let (of_cluster, faults) = self.ground.so_far();
+        let (recording, disturbances) = (&*self.recorder.read(), &Disturbances::of(&faults, &of_cluster));
+        let evidence =
+            Evidence { recording, topology: Topology::of(recording, &self.exports, disturbances), disturbances };
+        let ledger = Ledger::of(&evidence);
+        let mut history = history(&ledger, self.ground.cluster.nodes());
+        history.events.extend(of_cluster.events);
+        history.events.sort_by_key(|event| event.at);
+        history.faults = of_cluster.faults;
+        let mut found = findings(&ledger, ending);
+        found.extend(command);
+        let standstills = standstills(recording, Nanos(ending.at));
+        let (mut record, history) = ferret_run::judged_application(
+            self.scenario,
+            self.seed,
+            history,
+            faults,
+            (&[], found),
+            stopped,
+            standstills,
+        );
+        record.broker = Some(self.ground.broker.clone());
+        self.ground.standstills.explain(&mut record, self.ground.zero);
+        (Live { record, history }, ledger.table())
+    }
+}
+
+/// What a test needs of a verdict.
+fn summary(record: &RunRecord, ledger: &MessageLedger) -> Value {
+    let violated = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
+    let violated: Vec<Value> = violated
+        .map(|result| json!({ "name": result.name, "lost": result.lost, "explanation": result.explanation }))
+        .collect();
+    json!({
+        "verdict": record.verdict,
+        "reasons": record.reasons,
+        "violated": violated,
+        "warnings": record.warnings().map(|result| &result.name).collect::<Vec<_>>(),
+        "fates": ledger.fates,
+        "published": record.messages.published,
+        "confirmed": record.messages.confirmed,
+        "delivered": record.messages.delivered,
+        "standstill_ms": record.timeline.standstills.first().map_or(0, |longest| longest.lasted_ns() / 1_000_000),
+    })
+}

@@ -1,0 +1,80 @@
+//! A step that a running application asks for: the same as in a scenario's timeline, in JSON.
+
+use ferret_scenario::{Expect, Scenario, Step};
+
+use crate::{Broker, impossible, refused};
+
+/// Reads `{"kill": {"node": "leader:orders"}, "for": "3s"}`. Without `at`, it begins at once.
+///
+/// # Errors
+/// In words: what is wrong with it.
+pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenario, Step), String> {
+    let mut step: toml::Table = serde_json::from_str(json).map_err(|error| {
+        format!("{error}; send a step as in a scenario's timeline: {{\"kill\": {{\"node\": \"n1\"}}, \"for\": \"3s\"}}")
+    })?;
+    if !step.contains_key("when") && !step.contains_key("after") {
+        step.entry("at").or_insert("0s".into());
+    }
+    let around =
+        Scenario { steps: Vec::new(), swarm: None, repro: None, expect: Expect::default(), ..scenario.clone() };
+    // What is to start again was ended by somebody else's request.
+    let before = match step.get("restart") {
+        Some(target) => format!("{{ at = \"0s\", kill = {target} }}, "),
+        None => String::new(),
+    };
+    let text = format!("{}\n[timeline]\nsteps = [{before}{}]\n", around.to_toml(), toml::Value::Table(step));
+    let parsed = Scenario::parse_for_application("step", &text).map_err(|problems| {
+        let told = problems.iter().map(|problem| match &problem.help {
+            Some(help) => format!("{} ({help})", problem.message),
+            None => problem.message.clone(),
+        });
+        told.collect::<Vec<_>>().join("; ")
+    })?;
+    if let Some(step) = impossible(&parsed, broker, true).first() {
+        return Err(format!("not possible with this broker and an application of your own: {}", refused(step)));
+    }
+    let step = parsed.steps.last().cloned().ok_or("there is no step")?;
+    Ok((parsed, step))
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_scenario::Action;
+
+    use super::*;
+    use crate::Program;
+
+    fn read_step(json: &str) -> Result<Step, String> {
+        let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 3 }\n\
+                    queues = [{ name = \"orders\" }]\npublishers = [{ name = \"p\", queue = \"orders\", rate = 1 }]";
+        let scenario = Scenario::parse("s.toml", text).expect("it is valid");
+        read(&scenario, &Broker::Warren(Program::new("ferret".into())), json).map(|(_, step)| step)
+    }
+
+    #[test]
+    fn a_step_in_json_is_that_of_a_timeline() {
+        let step = read_step(r#"{"kill": {"node": "leader:orders"}, "for": "3s"}"#).expect("it is a step");
+        assert!(matches!(step.action, Action::Kill { .. }) && step.lasts.is_some());
+        assert!(read_step(r#"{"partition": {"isolate": "n2"}}"#).is_ok());
+        let restart = read_step(r#"{"restart": {"node": "n2"}}"#).expect("a node may be down");
+        assert!(matches!(restart.action, Action::Restart { .. }));
+    }
+
+    #[test]
+    fn a_scenario_without_clients_accepts_steps() {
+        let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 3 }\n\
+                    queues = [{ name = \"orders\" }]";
+        let scenario = Scenario::parse_for_application("s.toml", text).expect("it is valid");
+        let step = read(&scenario, &Broker::Warren(Program::new("ferret".into())), r#"{"kill": {"node": "n1"}}"#);
+        assert_eq!(step.err(), None);
+    }
+
+    #[test]
+    fn what_is_no_step_is_refused_with_its_reason() {
+        let why = |json| read_step(json).expect_err("it is no step");
+        assert!(why(r#"{"kil": {"node": "n1"}}"#).contains("`kil`"), "{}", why(r#"{"kil": {"node": "n1"}}"#));
+        assert!(why(r#"{"kill": {"node": "leader:invoices"}}"#).contains("invoices"));
+        assert!(why(r#"{"reset": {"client": "p"}}"#).contains("your own: reset"));
+        assert!(why("kill n1").contains("send a step as in a scenario's timeline"));
+    }
+}

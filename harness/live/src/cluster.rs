@@ -1,0 +1,423 @@
+//! The nodes of one run, whoever's they are: started, ended and stopped, and reached through the wires.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    fs::File,
+    io,
+    os::unix::process::CommandExt,
+    path::{Path, PathBuf},
+    process::{Child, Command, Stdio},
+    time::{Duration, Instant},
+};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::{net::TcpListener, task::AbortHandle};
+use warren_platform::NodeId;
+
+use super::{
+    LiveError,
+    existing::{Commands, Order},
+    ground::STEP,
+    http_api::HttpApi,
+    machine,
+    machine::Machine,
+    management::Management,
+    readiness::{Probe, log_tail},
+    real::{now, sleep, spawn},
+    wires::{CLIENTS, Wires},
+};
+
+/// A node of a cluster that this run starts: a process with ports and a folder of its own.
+pub struct Launch {
+    pub program: PathBuf,
+    pub arguments: Vec<String>,
+    pub variables: Vec<(&'static str, String)>,
+    /// Where the node keeps what it stores.
+    pub data: PathBuf,
+}
+
+enum Host {
+    Ours {
+        launch: Launch,
+        running: Option<Child>,
+        /// Its disk and its clocks, if they can be disturbed.
+        machine: Option<Box<Machine>>,
+    },
+    /// Runs already, and takes orders by the user's commands, if at all.
+    Theirs { is_up: bool, is_paused: bool },
+}
+
+/// The nodes of one run, and what connects them. What it has started ends with it, however it ends; what it has ended
+/// of others is started.
+pub struct Cluster {
+    folder: PathBuf,
+    hosts: BTreeMap<NodeId, Host>,
+    /// Where each node takes clients, past the wires.
+    clients: BTreeMap<NodeId, String>,
+    /// Where clients reach each node, through the wires.
+    pub entrances: BTreeMap<NodeId, String>,
+    pub wires: Wires,
+    commands: Commands,
+    /// The user's commands that have not ended yet.
+    orders: Vec<(Order, Child)>,
+    pub(super) management: Management,
+    /// The APIs that must respond before their nodes count as up.
+    pub(super) node_apis: BTreeMap<NodeId, HttpApi>,
+    /// The start time of each restarted node, and a task that finishes when the node serves clients.
+    boots: BTreeMap<NodeId, (Instant, AbortHandle)>,
+}
+
+impl Cluster {
+    /// Nobody runs yet. Logs go to `folder`.
+    pub fn new(folder: &Path, wires: Wires) -> Self {
+        Self {
+            folder: folder.to_owned(),
+            hosts: BTreeMap::new(),
+            clients: BTreeMap::new(),
+            entrances: BTreeMap::new(),
+            wires,
+            commands: Commands::default(),
+            orders: Vec::new(),
+            management: Management::Http(Vec::new()),
+            node_apis: BTreeMap::new(),
+            boots: BTreeMap::new(),
+        }
+    }
+
+    /// Adds a node to be started, which takes clients at the address `clients`.
+    pub fn add(&mut self, node: NodeId, mut launch: Launch, clients: String) -> Result<(), LiveError> {
+        let mut machine = None;
+        if self.wires.can_be_cut() && machine::is_within_reach() {
+            let new = Machine::new(&launch.data).map_err(LiveError::io("set up a file in memory"))?;
+            launch.variables.extend(new.variables());
+            machine = Some(Box::new(new));
+        }
+        self.hosts.insert(node, Host::Ours { launch, running: None, machine });
+        self.open_entrance(node, clients)
+    }
+
+    /// Adds a node that runs already.
+    pub fn add_running(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
+        self.hosts.insert(node, Host::Theirs { is_up: true, is_paused: false });
+        self.open_entrance(node, clients)
+    }
+
+    /// Nodes that are started from now on run this program.
+    pub fn run_from_now_on(&mut self, program: &Path) {
+        for host in self.hosts.values_mut() {
+            if let Host::Ours { launch, .. } = host {
+                program.clone_into(&mut launch.program);
+            }
+        }
+    }
+
+    /// Sets an environment variable for the nodes that are started from now on.
+    pub(super) fn set_variable(&mut self, name: &'static str, value: &str) {
+        for host in self.hosts.values_mut() {
+            if let Host::Ours { launch, .. } = host {
+                launch.variables.retain(|(other, _)| *other != name);
+                launch.variables.push((name, value.to_owned()));
+            }
+        }
+    }
+
+    /// What ends, starts and stops nodes that ran already.
+    pub fn obey(&mut self, commands: Commands) {
+        self.commands = commands;
+    }
+
+    fn open_entrance(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
+        let entrance = self.wires.lay(CLIENTS, node, clients.clone()).map_err(LiveError::io("open a port"))?;
+        self.entrances.insert(node, entrance);
+        self.clients.insert(node, clients);
+        Ok(())
+    }
+
+    pub fn nodes(&self) -> Vec<NodeId> {
+        self.hosts.keys().copied().collect()
+    }
+
+    /// Where nodes take clients, past the wires.
+    pub fn clients(&self) -> Vec<String> {
+        self.clients.values().cloned().collect()
+    }
+
+    /// Waits until these nodes have joined their cluster and serve clients.
+    pub async fn ready(&mut self, nodes: &[NodeId], limit: Duration) -> Result<(), LiveError> {
+        let began = now();
+        for &node in nodes {
+            while self.booting().any(|(booting, _)| booting == node) || !self.probe(node).is_serving().await {
+                if let Some(&node) = self.exited()?.first() {
+                    return Err(LiveError::Ended { node, logs: self.logs_with_tail(node) });
+                }
+                if began.elapsed() > limit {
+                    return Err(LiveError::NotReady {
+                        node,
+                        seconds: limit.as_secs(),
+                        logs: self.logs_with_tail(node),
+                    });
+                }
+                sleep(STEP).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn probe(&self, node: NodeId) -> Probe {
+        Probe { amqp: self.clients[&node].clone(), api: self.node_apis.get(&node).cloned() }
+    }
+
+    pub(super) fn log(&self, node: NodeId) -> PathBuf {
+        self.folder.join(format!("{node}.log"))
+    }
+
+    fn logs_with_tail(&self, node: NodeId) -> String {
+        format!("{}{}", self.folder.display(), log_tail(&self.log(node)))
+    }
+
+    /// Counts a node that was just started as booting until it serves clients, and then calls `on_serving`.
+    pub(super) fn watch_boot(&mut self, node: NodeId, on_serving: impl FnOnce() + 'static) {
+        self.cancel_boot(node);
+        let probe = self.probe(node);
+        let task = spawn(async move {
+            while !probe.is_serving().await {
+                sleep(STEP).await;
+            }
+            on_serving();
+        });
+        self.boots.insert(node, (now(), task));
+    }
+
+    /// Stops watching a node whose process has ended. Returns whether it was still booting.
+    pub(super) fn cancel_boot(&mut self, node: NodeId) -> bool {
+        self.boots.remove(&node).filter(|(_, task)| !task.is_finished()).map(|(_, task)| task.abort()).is_some()
+    }
+
+    /// The restarted nodes that do not serve clients yet, each with the time since its start.
+    pub(super) fn booting(&self) -> impl Iterator<Item = (NodeId, Duration)> {
+        let booting = self.boots.iter().filter(|(_, (_, task))| !task.is_finished());
+        booting.map(|(node, (started, _))| (*node, started.elapsed()))
+    }
+
+    /// The nodes that Ferret has started and that have no process now.
+    pub(super) fn without_process(&self) -> impl Iterator<Item = NodeId> {
+        self.hosts.iter().filter(|(_, host)| matches!(host, Host::Ours { running: None, .. })).map(|(node, _)| *node)
+    }
+
+    /// Bytes of memory that the nodes take which this run has started, with all processes that they have started.
+    pub fn memory(&self) -> u64 {
+        self.sizes().into_iter().flatten().map(|(memory, _)| memory).sum()
+    }
+
+    /// The same for each node, in the order of their numbers, with the folder that it stores to; `None` for those that
+    /// ran already.
+    pub fn sizes(&self) -> Vec<Option<(u64, &Path)>> {
+        let mut groups: BTreeMap<u32, u64> = BTreeMap::new();
+        for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
+            if let Some(group) = group_of(&process.path()) {
+                *groups.entry(group).or_default() += memory_of(&process.path()).unwrap_or(0);
+            }
+        }
+        let sizes = self.hosts.values().map(|host| match host {
+            Host::Ours { launch, running, .. } => {
+                let memory = running.as_ref().and_then(|child| groups.get(&child.id()));
+                Some((memory.copied().unwrap_or(0), &*launch.data))
+            }
+            Host::Theirs { .. } => None,
+        });
+        sizes.collect()
+    }
+
+    /// Starts the node; false if it runs.
+    pub fn start_node(&mut self, node: NodeId) -> Result<bool, LiveError> {
+        let log = self.log(node);
+        match self.hosts.get_mut(&node) {
+            Some(Host::Ours { launch, running: running @ None, .. }) => {
+                *running = Some(launch.start(&log)?);
+                Ok(true)
+            }
+            Some(Host::Theirs { is_up: is_up @ false, .. }) => {
+                *is_up = true;
+                self.order(Order::Start(node))?;
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Ends the node's process at once, as `kill -9` does; false if it does not run.
+    pub fn kill(&mut self, node: NodeId) -> Result<bool, LiveError> {
+        match self.hosts.get_mut(&node) {
+            Some(Host::Ours { running, .. }) => Ok(running.take().map(end).is_some()),
+            Some(Host::Theirs { is_up: is_up @ true, .. }) => {
+                *is_up = false;
+                self.order(Order::Kill(node))?;
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// Has the node's process end by itself, as `kill` does; false if it does not run.
+    pub fn tell_to_stop(&self, node: NodeId) -> Result<bool, LiveError> {
+        let Some(Host::Ours { running: Some(child), .. }) = self.hosts.get(&node) else { return Ok(false) };
+        let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+        Ok(pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok()))
+    }
+
+    /// Removes all that a node has written, which must not run.
+    pub fn wipe(&self, node: NodeId) -> Result<(), LiveError> {
+        let Some(Host::Ours { launch, .. }) = self.hosts.get(&node) else { return Ok(()) };
+        fs::remove_dir_all(&launch.data).map_err(LiveError::io(format!("empty {}", launch.data.display())))
+    }
+
+    /// Stops the process where it stands, or lets it go on.
+    pub fn pause(&mut self, node: NodeId, held: bool) -> Result<bool, LiveError> {
+        match self.hosts.get_mut(&node) {
+            Some(Host::Ours { running: Some(child), .. }) => {
+                let signal = if held { Signal::STOP } else { Signal::CONT };
+                let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
+                Ok(pid.is_some_and(|pid| kill_process(pid, signal).is_ok()))
+            }
+            Some(Host::Theirs { is_up: true, is_paused }) if *is_paused != held => {
+                *is_paused = held;
+                self.order(if held { Order::Pause(node) } else { Order::Resume(node) })?;
+                Ok(true)
+            }
+            _ => Ok(false),
+        }
+    }
+
+    /// The node's disk and clocks, if they can be disturbed.
+    pub fn machine(&mut self, node: NodeId) -> Option<&mut Machine> {
+        match self.hosts.get_mut(&node) {
+            Some(Host::Ours { machine, .. }) => machine.as_deref_mut(),
+            _ => None,
+        }
+    }
+
+    /// Gives a command of the user's to the shell, which may take its time.
+    fn order(&mut self, order: Order) -> Result<(), LiveError> {
+        if let Some(mut command) = self.commands.of(order) {
+            let child = command.spawn().map_err(LiveError::io("start a shell"))?;
+            self.orders.push((order, child));
+        }
+        Ok(())
+    }
+
+    /// Nodes whose process has ended by itself since this was last asked.
+    ///
+    /// # Errors
+    /// A command of the user's has failed.
+    pub fn exited(&mut self) -> Result<Vec<NodeId>, LiveError> {
+        let mut failed = None;
+        self.orders.retain_mut(|(order, child)| match child.try_wait() {
+            Ok(Some(status)) => {
+                if !status.success() {
+                    failed = Some(LiveError::Order { order: order.to_string(), status });
+                }
+                false
+            }
+            _ => true,
+        });
+        if let Some(failed) = failed {
+            return Err(failed);
+        }
+        let mut exited = Vec::new();
+        for (node, host) in &mut self.hosts {
+            if let Host::Ours { running: running @ Some(_), .. } = host
+                && running.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(Some(_))))
+            {
+                *running = None;
+                exited.push(*node);
+            }
+        }
+        Ok(exited)
+    }
+}
+
+impl Launch {
+    fn start(&self, log: &Path) -> Result<Child, LiveError> {
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(log)
+            .map_err(LiveError::io(format!("write to {}", log.display())))?;
+        Command::new(&self.program)
+            .args(&self.arguments)
+            .envs(self.variables.iter().map(|(name, value)| (name, value)))
+            // Held open for as long as we live: a node ends when its standard input does.
+            .stdin(Stdio::piped())
+            .stdout(Stdio::null())
+            .stderr(log)
+            // Ctrl-C in a terminal is for us: the nodes are needed to the end.
+            .process_group(0)
+            .spawn()
+            .map_err(LiveError::io(format!("start {}", self.program.display())))
+    }
+}
+
+/// The group that a process belongs to. It may be gone meanwhile.
+fn group_of(process: &Path) -> Option<u32> {
+    // The name in brackets may have any character: what follows it is state, parent, group.
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    stat.rsplit_once(')')?.1.split_whitespace().nth(2)?.parse().ok()
+}
+
+fn memory_of(process: &Path) -> Option<u64> {
+    let status = fs::read_to_string(process.join("status")).ok()?;
+    let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(resident.trim().trim_end_matches("kB").trim().parse::<u64>().ok()? * 1024)
+}
+
+fn end(mut child: Child) {
+    // It may be gone by itself.
+    let _ = child.kill();
+    let _ = child.wait();
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for (_, mut child) in self.orders.drain(..) {
+            let _ = child.wait();
+        }
+        for (&node, host) in &mut self.hosts {
+            let order = match host {
+                Host::Ours { running, .. } => {
+                    running.take().into_iter().for_each(end);
+                    continue;
+                }
+                Host::Theirs { is_up: false, .. } => Order::Start(node),
+                Host::Theirs { is_paused: true, .. } => Order::Resume(node),
+                Host::Theirs { .. } => continue,
+            };
+            if let Some(mut command) = self.commands.of(order) {
+                // Whoever reads its output sees why, if it fails.
+                let _ = command.status();
+            }
+        }
+    }
+}
+
+/// Addresses that were free a moment ago. They lie below those that the system gives to whoever connects somewhere: a
+/// node that starts after some seconds finds its port free still.
+pub async fn free_ports(count: usize) -> Result<Vec<String>, LiveError> {
+    const FIRST: u32 = 10_000;
+    const COUNT: u32 = 20_000;
+    let begin = std::process::id().wrapping_mul(64) % COUNT;
+    let mut held = Vec::new();
+    for offset in 0..COUNT {
+        if held.len() == count {
+            break;
+        }
+        let port = FIRST + (begin + offset) % COUNT;
+        // Taken by somebody else: the next one.
+        held.extend(TcpListener::bind(format!("127.0.0.1:{port}")).await.ok());
+    }
+    if held.len() < count {
+        return Err(LiveError::io("find a free port")(io::ErrorKind::AddrInUse.into()));
+    }
+    let address = |listener: &TcpListener| listener.local_addr().map(|address| address.to_string());
+    held.iter().map(address).collect::<Result<_, _>>().map_err(LiveError::io("open a port"))
+}

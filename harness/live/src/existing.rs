@@ -1,0 +1,161 @@
+//! A cluster that runs already: its clients go through the wires, and the user's own commands do to nodes what nobody
+//! else can.
+
+use std::{
+    fmt,
+    path::Path,
+    process::{Command, Stdio},
+};
+
+use amq_protocol::uri::{AMQPScheme, AMQPUri};
+use ferret_workload::native::host_in;
+use warren_platform::NodeId;
+
+use super::{
+    LiveError, cluster::Cluster, http_api::HttpApi, management::Management, passwords::mask_passwords, wires::Wires,
+};
+
+/// The variable in which a command finds the node's number.
+const NODE: &str = "NODE";
+
+const INVALID_URL: &str = "this is not an AMQP URL: write amqp://USER:PASSWORD@HOST:PORT/VHOST, and percent-encode \
+                           any of / ? # , @ in the password and the virtual host";
+
+/// Shell commands for a node whose number is in `$NODE`.
+#[derive(Clone, Debug, Default)]
+pub struct Commands {
+    /// Ends the node, as abruptly as the user likes.
+    pub kill: Option<String>,
+    pub start: Option<String>,
+    /// Stops the node where it stands.
+    pub pause: Option<String>,
+    pub resume: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Order {
+    Kill(NodeId),
+    Start(NodeId),
+    Pause(NodeId),
+    Resume(NodeId),
+}
+
+impl fmt::Display for Order {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Kill(node) => write!(f, "kill {node}"),
+            Self::Start(node) => write!(f, "start {node}"),
+            Self::Pause(node) => write!(f, "pause {node}"),
+            Self::Resume(node) => write!(f, "resume {node}"),
+        }
+    }
+}
+
+impl Commands {
+    /// `None`: there is none for this.
+    pub fn of(&self, order: Order) -> Option<Command> {
+        let (text, node) = match order {
+            Order::Kill(node) => (&self.kill, node),
+            Order::Start(node) => (&self.start, node),
+            Order::Pause(node) => (&self.pause, node),
+            Order::Resume(node) => (&self.resume, node),
+        };
+        let text = text.as_ref()?;
+        let mut command = Command::new("sh");
+        command.args(["-c", text]).env(NODE, node.0.to_string()).stdin(Stdio::null()).stdout(Stdio::null());
+        Some(command)
+    }
+}
+
+/// A node of a running cluster, as its URL says.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Door {
+    /// Host and port.
+    pub address: String,
+    /// The URL up to the host, and from behind the port on.
+    around: (String, String),
+    api: Option<HttpApi>,
+}
+
+impl Door {
+    /// A node that lets everybody in as `guest`. Its URL ends with the port: clients differ on what a `/` alone means.
+    pub fn open(address: &str) -> Self {
+        Self { address: address.to_owned(), around: ("amqp://guest:guest@".to_owned(), String::new()), api: None }
+    }
+
+    /// The same login at another address.
+    pub fn url(&self, address: &str) -> String {
+        let (before, behind) = &self.around;
+        format!("{before}{address}{behind}")
+    }
+
+    /// The URL as it may be written down: without a password.
+    pub fn shown(&self) -> String {
+        mask_passwords(&self.url(&self.address))
+    }
+
+    /// Sets the management API of the node's cluster.
+    pub fn set_api(&mut self, api: Option<HttpApi>) {
+        self.api = api;
+    }
+}
+
+impl fmt::Debug for Door {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.shown())
+    }
+}
+
+impl std::str::FromStr for Door {
+    type Err = String;
+
+    fn from_str(url: &str) -> Result<Self, String> {
+        // The parser's own errors may quote the password.
+        let uri: AMQPUri = url.parse().map_err(|_| INVALID_URL)?;
+        if uri.scheme == AMQPScheme::AMQPS {
+            return Err("give a port without TLS: what is encrypted cannot be followed".to_owned());
+        }
+        let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let (authority, behind) = rest.find(['/', '?']).map_or((rest, ""), |at| rest.split_at(at));
+        // An unencoded `/`, `?` or `#` in a password would make a part of it the address, which is printed.
+        if authority.contains('#') || behind.contains('@') && authority.contains(':') && !authority.contains('@') {
+            return Err(INVALID_URL.to_owned());
+        }
+        let login = authority.rsplit_once('@').map_or("guest:guest", |(login, _)| login);
+        let address = format!("{}:{}", host_in(url, &uri), uri.authority.port);
+        Ok(Self { address, around: (format!("amqp://{login}@"), behind.to_owned()), api: None })
+    }
+}
+
+/// Lays wires to nodes that run already.
+pub async fn join(folder: &Path, doors: &[Door], commands: &Commands) -> Result<Cluster, LiveError> {
+    let mut cluster = Cluster::new(folder, Wires::default());
+    for (node, door) in (1..).map(NodeId).zip(doors) {
+        cluster.add_running(node, door.address.clone())?;
+    }
+    cluster.management = Management::Http(doors.iter().find_map(|door| door.api.clone()).into_iter().collect());
+    cluster.obey(commands.clone());
+    Ok(cluster)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_and_its_virtual_host_go_with_the_address() {
+        let door: Door = "amqp://shop:a%40b@rabbit1:5673/orders?heartbeat=5".parse().expect("it is a URL");
+        assert_eq!(door.address, "rabbit1:5673");
+        assert_eq!(door.url("127.0.0.1:9"), "amqp://shop:a%40b@127.0.0.1:9/orders?heartbeat=5");
+        assert_eq!(door.shown(), "amqp://shop:PASSWORD@rabbit1:5673/orders?heartbeat=5");
+        let bare: Door = "amqp://rabbit1".parse().expect("it is a URL");
+        assert_eq!((bare.address.as_str(), bare.url("x:1").as_str()), ("rabbit1:5672", "amqp://guest:guest@x:1"));
+        let six: Door = "amqp://[2001:db8::7]/orders".parse().expect("it is a URL");
+        assert_eq!(
+            (six.address.as_str(), six.url("x:1").as_str()),
+            ("[2001:db8::7]:5672", "amqp://guest:guest@x:1/orders")
+        );
+        assert!("amqps://rabbit1".parse::<Door>().is_err_and(|why| why.contains("TLS")));
+        assert!("rabbit1:5672".parse::<Door>().is_err());
+    }
+}

@@ -1,0 +1,535 @@
+//! The timeline of a scenario, played on real processes and on the wires between them.
+
+mod restarts;
+
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+
+use ferret_history::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, recorder::Recorder};
+use ferret_reports::FaultRecord;
+use ferret_run::faults::{blank_record, effect, victims, watch, watch::Watch, wording, wording::Named};
+use ferret_scenario::{Action, DrawnStep, DrawnTarget, Scenario, Step, Target, resolve};
+use warren_platform::NodeId;
+
+use super::{LiveError, clients::Cast, cluster::Cluster, deeds, deeds::Deed, wires::Way};
+
+/// A step whose queue has no leader waits at most so long for one.
+const TARGET_WAIT: Duration = Duration::from_secs(10);
+/// After this, an application's own queue is meant, whatever its name.
+const OWN_NAME_WAIT: Duration = Duration::from_secs(1);
+
+/// A node is killed this long after SIGTERM.
+const STOP_PATIENCE: Duration = Duration::from_secs(30);
+
+/// A fault under way.
+struct Active {
+    fault: u32,
+    action: Action<Named>,
+    ends: Option<Nanos>,
+    /// What is still to be done, and when; the next one first.
+    due: Vec<(Nanos, Deed)>,
+    /// What ends it: the opposite of what was done and not undone.
+    undo: Vec<Deed>,
+    /// Held-up streams before it began, on the ways that it cuts.
+    ways: Vec<Way>,
+    held_before: u64,
+    /// How often those concerned had felt such a thing before it began.
+    felt_before: u64,
+    /// What it did, in words.
+    done: Vec<String>,
+}
+
+pub struct Timeline {
+    scenario: Rc<Scenario>,
+    recorder: Rc<Recorder>,
+    view: Rc<RefCell<ClusterView>>,
+    origin: Nanos,
+    pending: Vec<(u32, DrawnStep)>,
+    /// Steps that wait for something to happen.
+    awaiting: Vec<(u32, DrawnStep)>,
+    watch: Watch,
+    active: Vec<Active>,
+    /// How many faults hold each node down.
+    down: BTreeMap<NodeId, u32>,
+    /// Nodes that were told to stop and run still, and until when they may.
+    stopping: BTreeMap<NodeId, Nanos>,
+    /// Machines without power, and the directions that are cut until they are back.
+    dark: BTreeMap<NodeId, Vec<Way>>,
+    records: Vec<FaultRecord>,
+    /// The scenario's own clients.
+    cast: Option<Cast>,
+    seed: u64,
+    /// Whether a fault may harm clients of any node. Warren promises to serve those that it does not touch.
+    harms_all: bool,
+    /// Nodes whose last process exited before it served clients.
+    failed_boots: BTreeSet<NodeId>,
+    /// When rolling restarts were last paced, and for how long they have waited in total.
+    paced_at: Nanos,
+    delay: Duration,
+}
+
+impl Timeline {
+    /// Steps are timed from now.
+    pub fn begin(
+        scenario: Rc<Scenario>,
+        recorder: Rc<Recorder>,
+        view: Rc<RefCell<ClusterView>>,
+        cast: Option<Cast>,
+        seed: u64,
+        harms_all: bool,
+    ) -> Self {
+        let drawn = scenario.draw(seed);
+        let records = drawn.iter().map(|step| blank_record(&scenario, step)).collect();
+        let waits = |(_, step): &(u32, DrawnStep)| scenario.steps[step.step].trigger.is_some();
+        let (awaiting, mut pending): (Vec<_>, Vec<_>) = (0u32..).zip(drawn).partition(waits);
+        pending.sort_by_key(|(_, step)| step.at);
+        let origin = recorder.now();
+        let mut watch = Watch::default();
+        recorder.with(|history| watch.begin(history));
+        let (active, down, stopping, dark) = (Vec::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self {
+            scenario,
+            recorder,
+            view,
+            origin,
+            pending,
+            awaiting,
+            watch,
+            active,
+            down,
+            stopping,
+            dark,
+            records,
+            cast,
+            seed,
+            harms_all,
+            failed_boots: BTreeSet::new(),
+            paced_at: origin,
+            delay: Duration::ZERO,
+        }
+    }
+
+    /// Ends what is over and begins what is due.
+    pub fn act(&mut self, cluster: &mut Cluster) -> Result<(), LiveError> {
+        let now = self.recorder.now();
+        while let Some(over) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
+            self.end(over, cluster)?;
+        }
+        self.pace_rolling_restarts(now, cluster);
+        for index in 0..self.active.len() {
+            while self.active[index].due.first().is_some_and(|(at, _)| *at <= now) {
+                let (_, deed) = self.active[index].due.remove(0);
+                let takes_time = matches!(deed, Deed::Start(_) | Deed::Stop(_));
+                self.do_it(index, deed, cluster)?;
+                // A rolling restart may have to wait for the node before it continues.
+                if takes_time {
+                    break;
+                }
+            }
+        }
+        while let Some(spent) = self.active.iter().position(|active| active.due.is_empty() && active.undo.is_empty()) {
+            self.end(spent, cluster)?;
+        }
+        let since = Duration::from_nanos(now.0 - self.origin.0);
+        self.arm(since);
+        while let Some((_, step)) = self.pending.first()
+            && step.at <= since
+        {
+            let waited = since - step.at;
+            if self.is_leaderless(step) && waited < TARGET_WAIT {
+                if waited > OWN_NAME_WAIT {
+                    self.take_their_queue();
+                }
+                break;
+            }
+            let (fault, step) = self.pending.remove(0);
+            self.begin_step(fault, &step, cluster)?;
+        }
+        Ok(())
+    }
+
+    /// Gives a time to the steps for which what they wait for has come.
+    fn arm(&mut self, since: Duration) {
+        if self.awaiting.is_empty() {
+            return;
+        }
+        self.recorder.with(|history| self.watch.look(history));
+        for queue in 0..self.scenario.queues.len() {
+            if let Some(leader) = self.leader(queue) {
+                self.watch.leads(queue, leader);
+            }
+        }
+        self.watch.arm(&self.scenario, since, &mut self.awaiting, &mut self.pending);
+    }
+
+    /// Ends every fault and starts every node.
+    pub fn heal(&mut self, cluster: &mut Cluster) -> Result<(), LiveError> {
+        while !self.active.is_empty() {
+            self.end(0, cluster)?;
+        }
+        for node in cluster.nodes() {
+            self.start(node, cluster)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a step, `drawn` from now on; its number.
+    pub fn add(&mut self, mut step: Step, mut drawn: DrawnStep) -> usize {
+        let mut scenario = Scenario::clone(&self.scenario);
+        drawn.step = scenario.steps.len();
+        // It stands in no file.
+        (step.number, step.line) = (drawn.step as u32 + 1, 0);
+        drawn.at += Duration::from_nanos(self.recorder.now().0 - self.origin.0);
+        scenario.steps.push(step);
+        self.scenario = Rc::new(scenario);
+        self.records.push(blank_record(&self.scenario, &drawn));
+        let number = self.records.len() - 1;
+        if self.scenario.steps[drawn.step].trigger.is_some() {
+            self.awaiting.push((number as u32, drawn));
+            return number;
+        }
+        let place = self.pending.partition_point(|(_, other)| other.at <= drawn.at);
+        self.pending.insert(place, (number as u32, drawn));
+        number
+    }
+
+    /// Takes a step back that could not be done: it has no say in the verdict.
+    pub fn withdraw(&mut self, number: usize) {
+        self.pending.retain(|(fault, _)| *fault as usize != number);
+        self.awaiting.retain(|(fault, _)| *fault as usize != number);
+        self.records[number].may_miss = true;
+    }
+
+    /// Whether the step has begun, with all that it does at once.
+    pub fn has_begun(&self, number: usize) -> bool {
+        let active = self.active.iter().find(|active| active.fault as usize == number);
+        let is_done = |began: u64| active.is_none_or(|active| active.due.iter().all(|(at, _)| at.0 > began));
+        self.records.get(number).and_then(|record| record.began_ns).is_some_and(is_done)
+    }
+
+    /// Ends a step that has met nobody, since its nodes are down; what is to be said of that.
+    pub fn end_idle(&mut self, number: usize, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
+        if let Some(position) = self.active.iter().position(|active| active.fault as usize == number) {
+            let Active { action, done, .. } = &self.active[position];
+            let nodes = wording::touched(action);
+            let takes_down = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
+            let are_down = !nodes.is_empty() && nodes.iter().all(|node| self.is_down(*node));
+            if !done.is_empty() || !(takes_down || are_down) {
+                return Ok(None);
+            }
+            self.end(position, cluster)?;
+        }
+        let FaultRecord { bit, effect, nodes, .. } = &self.records[number];
+        let is_stopped = |node: &&NodeId| self.is_down(**node) && nodes.contains(&node.to_string());
+        Ok((!bit).then(|| match self.down.keys().any(|node| is_stopped(&node)) {
+            true => format!("nothing: {} does not run", nodes.join(", ")),
+            false => effect.clone(),
+        }))
+    }
+
+    fn is_down(&self, node: NodeId) -> bool {
+        self.down.get(&node).is_some_and(|faults| *faults > 0)
+    }
+
+    pub fn record(&self, number: usize) -> Option<&FaultRecord> {
+        self.records.get(number)
+    }
+
+    /// What every step did up to now.
+    pub fn so_far(&self) -> Vec<FaultRecord> {
+        let mut records = self.records.clone();
+        for (fault, step) in &self.pending {
+            records[*fault as usize].effect = "the run ended before this step began".into();
+            if self.is_leaderless(step) {
+                records[*fault as usize].effect += ": nobody leads its queue, or no client has declared it";
+            }
+        }
+        for (fault, step) in &self.awaiting {
+            if let Some(trigger) = &self.scenario.steps[step.step].trigger {
+                let queue = |queue: usize| self.scenario.queues[queue].name.clone();
+                records[*fault as usize].effect = watch::never_came(trigger, &self.watch, queue);
+            }
+        }
+        records
+    }
+
+    fn leader(&self, queue: usize) -> Option<NodeId> {
+        self.view.borrow().leader(&self.scenario.queues[queue].name)
+    }
+
+    /// An application need not call its queue as the scenario does: if that has only one, which nobody has declared,
+    /// the application's own is meant, the first by name.
+    fn take_their_queue(&mut self) {
+        let view = self.view.borrow();
+        if let (None, [queue]) = (&self.cast, &self.scenario.queues[..])
+            && view.members(&queue.name).is_none()
+            && let Some(theirs) = view.queues().next()
+        {
+            let mut scenario = Scenario::clone(&self.scenario);
+            theirs.clone_into(&mut scenario.queues[0].name);
+            self.scenario = Rc::new(scenario);
+        }
+    }
+
+    fn is_leaderless(&self, step: &DrawnStep) -> bool {
+        let mut leaderless = false;
+        let _ = step.action.map(|targets| {
+            leaderless |= targets.iter().any(|target| match target {
+                DrawnTarget::Leader(queue)
+                | DrawnTarget::Followers(queue)
+                | DrawnTarget::OneFollower { queue, .. }
+                | DrawnTarget::OneLearner { queue, .. } => self.leader(*queue).is_none(),
+                DrawnTarget::Node(_) => false,
+            });
+        });
+        leaderless
+    }
+
+    fn name(&self, written: &[Target], drawn: &[DrawnTarget], nodes: &[NodeId]) -> Named {
+        let members = |queue: usize| {
+            let known = self.view.borrow().members(&self.scenario.queues[queue].name);
+            known.unwrap_or_else(|| [nodes.to_vec(), Vec::new()])
+        };
+        let followers = |target: &DrawnTarget| resolve(&[*target], |queue| self.leader(queue), members);
+        let queue = |queue: usize| self.scenario.queues[queue].name.clone();
+        wording::name(written, drawn, nodes.len(), queue, |queue| self.leader(queue), followers)
+    }
+
+    fn begin_step(&mut self, fault: u32, step: &DrawnStep, cluster: &mut Cluster) -> Result<(), LiveError> {
+        let (now, nodes) = (self.recorder.now(), cluster.nodes());
+        let mut written: Vec<Vec<Target>> = Vec::new();
+        let _ = self.scenario.steps[step.step].action.map(|targets| written.push(targets.clone()));
+        let mut written = written.iter();
+        let action =
+            step.action.map(|drawn| self.name(written.next().expect("as many as were drawn from"), drawn, &nodes));
+        let record = &mut self.records[fault as usize];
+        record.description = wording::describe(&action, step.lasts, &self.scenario.queues, &nodes);
+        if let Some(trigger) = &self.scenario.steps[step.step].trigger {
+            let queue = |queue: usize| self.scenario.queues[queue].name.clone();
+            record.description += &format!(", {}", watch::once(trigger, queue));
+        }
+        record.nodes = wording::touched(&action).iter().map(ToString::to_string).collect();
+        record.began_ns = Some(now.0);
+        self.recorder.record(EventKind::FaultBegan { fault });
+        let mut victims = self.recorder.with(|history| victims(&action, &nodes, history));
+        if self.harms_all {
+            victims.extend(nodes.iter().copied().map(Victim::Node));
+        }
+        for victim in victims {
+            self.recorder.record(EventKind::FaultHits { fault, victim });
+        }
+        let mut done = Vec::new();
+        match &action {
+            Action::Heal => {
+                let others = self.active.len();
+                self.heal(cluster)?;
+                done.push(format!("ended {others} fault{}", if others == 1 { "" } else { "s" }));
+            }
+            Action::Restart { node } => {
+                for node in &node.nodes {
+                    self.down.remove(node);
+                    for active in &mut self.active {
+                        active.undo.retain(|deed| *deed != Deed::Start(*node));
+                    }
+                    if self.start(*node, cluster)? {
+                        done.push(format!("started {node}"));
+                    }
+                }
+            }
+            _ => {}
+        }
+        let deeds = deeds::deeds(&action, step.lasts, &nodes);
+        let due = deeds.into_iter().map(|(after, deed)| (Nanos(now.0 + nanos(after)), deed)).collect();
+        let ends = step.lasts.map(|lasts| Nanos(now.0.saturating_add(nanos(lasts))));
+        let ways = deeds::ways(&action, &nodes);
+        let (held_before, felt_before) = (cluster.wires.held(&ways), self.felt(&action, cluster));
+        self.active.push(Active { fault, action, ends, due, undo: Vec::new(), ways, held_before, felt_before, done });
+        Ok(())
+    }
+
+    /// How often those whom the action concerns have felt such a thing so far.
+    fn felt(&self, action: &Action<Named>, cluster: &mut Cluster) -> u64 {
+        if let (Action::Client { client, trouble }, Some(cast)) = (action, &self.cast) {
+            return cast.felt(client, trouble);
+        }
+        let Some((node, ailment)) = deeds::ailment(action) else { return 0 };
+        node.nodes.iter().filter_map(|node| Some(cluster.machine(*node)?.felt(&ailment))).sum()
+    }
+
+    fn do_it(&mut self, active: usize, deed: Deed, cluster: &mut Cluster) -> Result<(), LiveError> {
+        let (mut undo, mut done) = (None, None);
+        match &deed {
+            Deed::Worsen(ways, weather) => {
+                cluster.wires.worsen(ways, self.active[active].fault, weather);
+                undo = Some(Deed::Clear(ways.clone()));
+            }
+            Deed::Clear(ways) => cluster.wires.clear(ways, self.active[active].fault),
+            Deed::Cut(ways) => {
+                cluster.wires.cut(ways);
+                undo = Some(Deed::Join(ways.clone()));
+            }
+            Deed::Join(ways) => cluster.wires.join(ways),
+            Deed::Kill(node) => {
+                undo = Some(Deed::Start(*node));
+                let killed = self.take_down(*node, NodeDown::Killed, cluster)?;
+                done = killed.then(|| format!("killed the process of {node}"));
+            }
+            Deed::LosePower(node) => {
+                undo = Some(Deed::Start(*node));
+                let ways = deeds::around(&[*node], &cluster.nodes());
+                cluster.wires.cut(&ways);
+                if let Some(before) = self.dark.insert(*node, ways) {
+                    cluster.wires.join(&before);
+                }
+                let killed = self.take_down(*node, NodeDown::PowerLost, cluster)?;
+                if let Some(machine) = cluster.machine(*node) {
+                    let taken = machine.lose_unsynced(self.seed ^ self.recorder.now().0);
+                    let lost = taken.map_err(LiveError::io(format!("take back what {node} had not synced")))?;
+                    done = killed.then(|| format!("ended the process of {node} and lost {lost} unsynced bytes"));
+                }
+            }
+            Deed::Ail(node, ailment) => {
+                if let Some(machine) = cluster.machine(*node) {
+                    machine.ail(ailment.clone()).map_err(LiveError::io(format!("disturb {node}")))?;
+                    undo = Some(Deed::Cure(*node, ailment.clone()));
+                    if ailment.slows() {
+                        self.recorder.record(EventKind::Slowed { node: *node });
+                    }
+                }
+            }
+            Deed::Cure(node, ailment) => {
+                if let Some(machine) = cluster.machine(*node) {
+                    machine.cure(ailment).map_err(LiveError::io(format!("leave {node} alone")))?;
+                    if ailment.slows() && !machine.is_slowed() {
+                        self.recorder.record(EventKind::UpToSpeed { node: *node });
+                    }
+                }
+            }
+            Deed::Rot(node, bits) => {
+                if let Some(machine) = cluster.machine(*node) {
+                    let flipped = machine.rot(*bits, self.seed ^ self.recorder.now().0);
+                    let flipped = flipped.map_err(LiveError::io(format!("change the files of {node}")))?;
+                    self.recorder.record(EventKind::SyncedDataLost { node: *node });
+                    done = (flipped > 0).then(|| format!("flipped {flipped} bits on the disk of {node}"));
+                }
+            }
+            Deed::ResetClients(group) => {
+                if let Some(cast) = &self.cast {
+                    let before = cast.resets();
+                    cast.reset(group);
+                    let streams = cast.resets() - before;
+                    done = (streams > 0).then(|| format!("reset {streams} connections of {group}"));
+                }
+            }
+            Deed::Churn(group, every) => {
+                if let Some(cast) = &self.cast {
+                    cast.reset(group);
+                }
+                let next = Nanos(self.recorder.now().0 + nanos(*every));
+                self.active[active].due.push((next, deed.clone()));
+            }
+            Deed::Trouble(group, trouble) => {
+                if let Some(cast) = &self.cast {
+                    cast.trouble(group, trouble, true);
+                    undo = Some(Deed::Relieve(group.clone(), trouble.clone()));
+                }
+            }
+            Deed::Relieve(group, trouble) => {
+                if let Some(cast) = &self.cast {
+                    cast.trouble(group, trouble, false);
+                }
+            }
+            Deed::Stop(node) => {
+                *self.down.entry(*node).or_default() += 1;
+                undo = Some(Deed::Start(*node));
+                if cluster.tell_to_stop(*node)? {
+                    self.stopping.insert(*node, Nanos(self.recorder.now().0 + nanos(STOP_PATIENCE)));
+                    done = Some(format!("asked the process of {node} to stop"));
+                }
+            }
+            Deed::Wipe(node) => {
+                cluster.wipe(*node)?;
+                self.recorder.record(EventKind::SyncedDataLost { node: *node });
+                done = Some(format!("emptied the folder of {node}"));
+            }
+            Deed::Start(node) => {
+                let held = self.down.get_mut(node).map_or(0, |count| {
+                    *count = count.saturating_sub(1);
+                    *count
+                });
+                if held == 0 {
+                    self.start(*node, cluster)?;
+                }
+            }
+            Deed::Pause(node) => {
+                if cluster.pause(*node, true)? {
+                    self.recorder.record(EventKind::Slowed { node: *node });
+                    undo = Some(Deed::Resume(*node));
+                    done = Some(format!("stopped the process of {node}"));
+                }
+            }
+            Deed::Resume(node) => {
+                if cluster.pause(*node, false)? {
+                    self.recorder.record(EventKind::UpToSpeed { node: *node });
+                }
+            }
+            Deed::Reset(node) => {
+                let streams = cluster.wires.reset(*node);
+                done = (streams > 0).then(|| format!("reset {streams} connections of {node}"));
+            }
+        }
+        let active = &mut self.active[active];
+        active.undo.retain(|other| *other != deed);
+        active.undo.extend(undo);
+        active.done.extend(done);
+        Ok(())
+    }
+
+    /// Ends the node's process at once. Whether it ran.
+    fn take_down(&mut self, node: NodeId, how: NodeDown, cluster: &mut Cluster) -> Result<bool, LiveError> {
+        *self.down.entry(node).or_default() += 1;
+        let ran = cluster.kill(node)?;
+        if ran {
+            self.record_down(node, how, cluster);
+        }
+        Ok(ran)
+    }
+
+    fn end(&mut self, position: usize, cluster: &mut Cluster) -> Result<(), LiveError> {
+        self.active[position].due.clear();
+        while let Some(deed) = self.active[position].undo.pop() {
+            self.do_it(position, deed, cluster)?;
+        }
+        let Active { fault, action, ways, held_before, felt_before, mut done, .. } = self.active.remove(position);
+        let felt = self.felt(&action, cluster) - felt_before;
+        if felt > 0 {
+            let (verb, what) = effect::felt_as(action.kind());
+            done.push(format!("{verb} {felt} {what}{}", if felt == 1 { "" } else { "s" }));
+        }
+        let held = cluster.wires.held(&ways) - held_before;
+        if held > 0 {
+            done.push(format!("held up what was sent {held} time{}", if held == 1 { "" } else { "s" }));
+        }
+        self.recorder.record(EventKind::FaultEnded { fault });
+        let record = &mut self.records[fault as usize];
+        record.ended_ns = Some(self.recorder.now().0);
+        record.bit = !done.is_empty();
+        record.effect = if !done.is_empty() {
+            done.join(", ")
+        } else if record.nodes.is_empty() {
+            let view = self.view.borrow();
+            let queues: Vec<&str> = view.queues().collect();
+            match queues.is_empty() {
+                true => "it hit no node: there is no queue yet".to_owned(),
+                false => format!("it hit no node: does its queue exist? These do: {}", queues.join(", ")),
+            }
+        } else {
+            effect::nothing(action.kind()).to_owned()
+        };
+        Ok(())
+    }
+}

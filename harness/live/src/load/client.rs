@@ -1,0 +1,149 @@
+//! A publisher and a consumer of a load.
+
+use std::{collections::VecDeque, future::Future, pin::Pin, rc::Rc, time::Duration};
+
+use ferret_history::{PublishOutcome, Settle};
+use ferret_workload::{
+    body::persistent,
+    link::{LinkEvent, LinkSetup, Route},
+    native::NativeLink,
+};
+use warren::platform::real::RealPlatform;
+
+use super::tally::Tally;
+use crate::sleep;
+
+/// A body begins with the time at which it was due.
+pub const BODY_BYTES_MIN: usize = 8;
+
+/// For messages whose time says nothing.
+const NO_TIME: u64 = u64::MAX;
+
+pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), String>>>>;
+
+/// What a publisher has to do.
+#[derive(Clone, Copy)]
+pub(super) struct Work {
+    /// All of these, and wait for their confirms; or as long as the load lasts.
+    pub(super) messages: Option<u64>,
+    /// The time between two; `None`: as soon as there is room.
+    pub(super) interval: Option<Duration>,
+    pub(super) in_flight: usize,
+    pub(super) body: usize,
+    pub(super) until: Option<Duration>,
+}
+
+/// Runs all of them; ends with the first that fails.
+pub(super) async fn all(clients: Vec<Client>) -> Result<(), String> {
+    let mut running: tokio::task::JoinSet<Result<(), String>> = tokio::task::JoinSet::new();
+    for client in clients {
+        running.spawn_local(client);
+    }
+    while let Some(ended) = running.join_next().await {
+        ended.map_err(|error| error.to_string())??;
+    }
+    Ok(())
+}
+
+/// Publishes to the queue of `setup`.
+pub(super) async fn publish(
+    platform: RealPlatform,
+    url: String,
+    setup: LinkSetup,
+    tally: Rc<Tally>,
+    work: Work,
+) -> Result<(), String> {
+    let mut link = NativeLink::open(&platform, &url, &setup).await?;
+    let route = Route { exchange: String::new(), key: setup.queue, mandatory: false };
+    let mut body = vec![b'.'; work.body.max(BODY_BYTES_MIN)];
+    // When each publish was due that is not confirmed; the first is the one with the tag after `settled`.
+    let mut open: VecDeque<Option<Duration>> = VecDeque::new();
+    let (mut settled, mut waiting, mut sent) = (0, 0, 0_u64);
+    let mut blocked: Option<Duration> = None;
+    let mut blocked_for = Duration::ZERO;
+    tally.start().await;
+    loop {
+        let now = tally.elapsed();
+        let over = work.until.is_some_and(|until| now >= until);
+        if over || (work.messages == Some(sent) && waiting == 0) {
+            break;
+        }
+        let may_send = |waiting: usize, sent: u64| {
+            blocked.is_none() && waiting < work.in_flight && work.messages.is_none_or(|messages| sent < messages)
+        };
+        let due = |sent: u64| work.interval.map(|interval| interval.mul_f64(sent as f64));
+        while may_send(waiting, sent) && due(sent).is_none_or(|due| due <= now) {
+            let due = due(sent).unwrap_or(now);
+            let stamp = if work.until.is_some() { due.as_nanos() as u64 } else { NO_TIME };
+            body[..BODY_BYTES_MIN].copy_from_slice(&stamp.to_le_bytes());
+            link.publish(&route, persistent(), &body);
+            open.push_back(Some(due));
+            (waiting, sent) = (waiting + 1, sent + 1);
+        }
+        let next = due(sent).filter(|_| may_send(waiting, sent)).or(work.until).unwrap_or(Duration::MAX);
+        let event = tokio::select! {
+            biased;
+            event = link.next() => event,
+            () = sleep(next.saturating_sub(now)) => continue,
+        };
+        match event {
+            LinkEvent::Outcome { tag, outcome } => {
+                let place = tag.checked_sub(settled + 1).and_then(|place| open.get_mut(place as usize));
+                if let Some(due) = place.and_then(Option::take) {
+                    waiting -= 1;
+                    match outcome {
+                        PublishOutcome::Confirmed => tally.confirmed(tally.elapsed(), due),
+                        _ => tally.refused(),
+                    }
+                }
+                while open.front() == Some(&None) {
+                    open.pop_front();
+                    settled += 1;
+                }
+            }
+            LinkEvent::Blocked => blocked = blocked.or(Some(tally.elapsed())),
+            LinkEvent::Unblocked => {
+                blocked_for += blocked.take().map_or(Duration::ZERO, |since| tally.elapsed() - since);
+            }
+            LinkEvent::Closed(why) | LinkEvent::ChannelClosed(why) => return Err(why),
+            _ => {}
+        }
+    }
+    let now = tally.elapsed();
+    open.into_iter().flatten().for_each(|due| tally.owed(now, due));
+    tally.blocked_for(blocked_for + blocked.map_or(Duration::ZERO, |since| now - since));
+    Ok(())
+}
+
+/// Consumes from the queue of `setup`, and acks each message, until the load ends.
+pub(super) async fn consume(
+    platform: RealPlatform,
+    url: String,
+    setup: LinkSetup,
+    tally: Rc<Tally>,
+    until: Duration,
+) -> Result<(), String> {
+    let mut link = NativeLink::open(&platform, &url, &setup).await?;
+    tally.start().await;
+    link.consume(0, &setup.queue, false);
+    loop {
+        let now = tally.elapsed();
+        let event = tokio::select! {
+            biased;
+            event = link.next() => event,
+            () = sleep(until.saturating_sub(now)) => return Ok(()),
+        };
+        match event {
+            LinkEvent::Delivered(message) => {
+                link.settle(message.tag, Settle::Ack { multiple: false });
+                let stamp = message.body.first_chunk::<BODY_BYTES_MIN>().map(|stamp| u64::from_le_bytes(*stamp));
+                tally.delivered(tally.elapsed(), stamp.filter(|stamp| *stamp != NO_TIME).map(Duration::from_nanos));
+            }
+            LinkEvent::Closed(why) | LinkEvent::ChannelClosed(why) => return Err(why),
+            _ => {}
+        }
+        if tally.elapsed() >= until {
+            return Ok(());
+        }
+    }
+}

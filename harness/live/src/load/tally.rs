@@ -1,0 +1,164 @@
+//! What the clients of a load count together.
+
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    time::{Duration, Instant},
+};
+
+use ferret_reports::{LoadTurn, Quantiles};
+use hdrhistogram::Histogram;
+use tokio::sync::Barrier;
+
+use crate::now;
+
+/// An hour: what takes longer counts as that.
+const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
+
+/// Counts from the moment at which all clients are ready.
+pub(super) struct Tally {
+    ready: Barrier,
+    began: OnceCell<Instant>,
+    /// Figures count from here on.
+    warm_up: Duration,
+    confirms: RefCell<Series>,
+    deliveries: RefCell<Series>,
+    blocked: Cell<Duration>,
+    refused: Cell<u64>,
+}
+
+/// Events in time.
+struct Series {
+    /// By second, from the end of the warm-up on.
+    seconds: Vec<u64>,
+    latency: Histogram<u64>,
+    last: Duration,
+    gap: Duration,
+}
+
+impl Series {
+    fn new() -> Self {
+        let latency = Histogram::new_with_max(LATENCY_MAX_NS, 3).expect("these bounds are possible");
+        Self { seconds: Vec::new(), latency, last: Duration::ZERO, gap: Duration::ZERO }
+    }
+
+    fn count(&mut self, at: Duration, latency: Option<Duration>) {
+        self.gap = self.gap.max(at.saturating_sub(self.last));
+        self.last = at;
+        let second = at.as_secs() as usize;
+        if self.seconds.len() <= second {
+            self.seconds.resize(second + 1, 0);
+        }
+        self.seconds[second] += 1;
+        if let Some(latency) = latency {
+            self.latency.saturating_record(nanos(latency));
+        }
+    }
+
+    fn latency(&self) -> Option<Quantiles> {
+        let at = |quantile| self.latency.value_at_quantile(quantile);
+        (!self.latency.is_empty()).then(|| Quantiles {
+            count: self.latency.len(),
+            p50_ns: at(0.5),
+            p90_ns: at(0.9),
+            p99_ns: at(0.99),
+            max_ns: self.latency.max(),
+        })
+    }
+
+    /// Messages in each whole second, and the longest time without any until the end.
+    fn finish(&mut self, duration: Duration) -> (Vec<u64>, u64) {
+        self.seconds.resize(duration.as_secs() as usize, 0);
+        (self.seconds.clone(), nanos(self.gap.max(duration.saturating_sub(self.last))))
+    }
+}
+
+impl Tally {
+    /// For so many clients.
+    pub(super) fn new(clients: usize, warm_up: Duration) -> Self {
+        Self {
+            ready: Barrier::new(clients),
+            began: OnceCell::new(),
+            warm_up,
+            confirms: RefCell::new(Series::new()),
+            deliveries: RefCell::new(Series::new()),
+            blocked: Cell::default(),
+            refused: Cell::default(),
+        }
+    }
+
+    /// Waits until every client is ready.
+    pub(super) async fn start(&self) {
+        self.ready.wait().await;
+        self.began.get_or_init(now);
+    }
+
+    /// Time since then.
+    pub(super) fn elapsed(&self) -> Duration {
+        self.began.get().map_or(Duration::ZERO, |began| now().duration_since(*began))
+    }
+
+    /// Something happened `at` this time, which counts from `due` on if that is known.
+    fn count(&self, series: &RefCell<Series>, at: Duration, due: Option<Duration>) {
+        if let Some(measured) = at.checked_sub(self.warm_up) {
+            series.borrow_mut().count(measured, due.map(|due| at.saturating_sub(due)));
+        }
+    }
+
+    pub(super) fn confirmed(&self, at: Duration, due: Duration) {
+        self.count(&self.confirms, at, Some(due));
+    }
+
+    /// The load ends `at` a time when the broker still owes a confirm: it takes at least that long.
+    pub(super) fn owed(&self, at: Duration, due: Duration) {
+        self.confirms.borrow_mut().latency.saturating_record(nanos(at.saturating_sub(due)));
+    }
+
+    pub(super) fn delivered(&self, at: Duration, due: Option<Duration>) {
+        self.count(&self.deliveries, at, due);
+    }
+
+    pub(super) fn refused(&self) {
+        self.refused.set(self.refused.get() + 1);
+    }
+
+    pub(super) fn blocked_for(&self, time: Duration) {
+        self.blocked.set(self.blocked.get().max(time));
+    }
+
+    /// The figures of the measured time, which was `duration` long.
+    pub(super) fn fill(&self, turn: &mut LoadTurn, duration: Duration) {
+        turn.duration_ns = nanos(duration);
+        (turn.confirmed, turn.confirm_gap_ns) = self.confirms.borrow_mut().finish(duration);
+        (turn.delivered, turn.delivery_gap_ns) = self.deliveries.borrow_mut().finish(duration);
+        turn.confirm = self.confirms.borrow().latency();
+        turn.end_to_end = self.deliveries.borrow().latency();
+        turn.blocked_ns = nanos(self.blocked.get());
+        turn.refused = self.refused.get();
+    }
+}
+
+fn nanos(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_broker_that_stands_still_is_charged_for_all_that_was_due() {
+        let tally = Tally::new(1, SECOND);
+        // Ten messages a second are due. Those of the second that follows the warm-up are answered in its last moment.
+        let due = |number: u32| SECOND + SECOND * number / 10;
+        (0..10).for_each(|number| tally.confirmed(SECOND * 2, due(number)));
+        tally.confirmed(SECOND / 2, SECOND / 4);
+        let mut turn = LoadTurn::default();
+        tally.fill(&mut turn, SECOND * 3);
+        assert_eq!(turn.confirmed, [0, 10, 0]);
+        let confirm = turn.confirm.expect("there were ten");
+        assert!(confirm.p50_ns > 400_000_000 && confirm.max_ns > 990_000_000, "{confirm:?}");
+        assert_eq!(turn.confirm_gap_ns, 2_000_000_000, "nothing came after the second second");
+    }
+}

@@ -1,0 +1,202 @@
+//! RabbitMQ's nodes, as installed on this machine: a cluster with ports, folders and settings of its own.
+//!
+//! Nodes find each other through port mappers of ours (`epmd`), and so through the wires, which can be cut.
+
+mod epmd;
+mod features;
+mod installation;
+mod leaders;
+mod policies;
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    io::{Read, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::{Path, absolute},
+};
+
+use ferret_scenario::{CONSUMER_TIMEOUT, Scenario};
+use hyper::Method;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use warren_platform::NodeId;
+
+pub use self::{features::unsupported, installation::installed};
+pub(super) use self::{installation::search_path, policies::default_limit_note};
+use super::{
+    LiveError, READY_LIMIT, StartOptions,
+    cluster::{Cluster, Launch, free_ports},
+    http_api::{ApiError, HttpApi},
+    management::Management,
+    readiness::OVERVIEW,
+};
+
+/// Longer than any run: a year.
+const NO_TIMEOUT_MS: u128 = 365 * 86_400_000;
+
+/// The ports of a node.
+struct Ports {
+    clients: String,
+    /// Where other nodes reach it.
+    nodes: String,
+    api: String,
+}
+
+/// Starts the scenario's nodes with the program `server`, and goes on asking them who leads what. Also gives the
+/// broker's version.
+pub(super) async fn start(
+    server: &Path,
+    scenario: &Scenario,
+    folder: &Path,
+    StartOptions { view, wires, vhost, has_app }: StartOptions<'_>,
+) -> Result<(Cluster, String), LiveError> {
+    let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
+    let folder = absolute(folder).map_err(LiveError::io("find the folder"))?;
+    let mut free = free_ports(3 * nodes.len()).await?.into_iter();
+    let mut port = || free.next().expect("three for each node");
+    let ports: BTreeMap<NodeId, Ports> =
+        nodes.iter().map(|node| (*node, Ports { clients: port(), nodes: port(), api: port() })).collect();
+    let mut cluster = Cluster::new(&folder, wires.clone());
+    let secret = secret().map_err(LiveError::io("draw a secret"))?;
+    for (&node, own) in &ports {
+        let mut known = BTreeMap::new();
+        for (&peer, Ports { nodes: address, .. }) in &ports {
+            let reached = match peer == node {
+                true => address.clone(),
+                false => wires.lay(node, peer, address.clone()).map_err(LiveError::io("open a port"))?,
+            };
+            known.insert(peer.to_string(), number(&reached));
+        }
+        let mapper = epmd::open(known).await.map_err(LiveError::io("open a port"))?;
+        let data = folder.join(node.to_string());
+        let settings = settings(&wanted(scenario), nodes[0], own, &cluster.log(node));
+        write_settings(&data, &settings, &secret).map_err(LiveError::io(format!("write to {}", data.display())))?;
+        let launch = Launch {
+            program: server.to_owned(),
+            arguments: Vec::new(),
+            variables: variables(node, own, mapper, &data),
+            data,
+        };
+        cluster.add(node, launch, own.clients.clone())?;
+        cluster.node_apis.insert(node, HttpApi::as_guest(own.api.clone()));
+    }
+    cluster.set_variable("PATH", &search_path(server));
+    // The first one begins the cluster, and the others join it.
+    for nodes in [&nodes[..1], &nodes[1..]] {
+        for node in nodes {
+            cluster.start_node(*node)?;
+        }
+        cluster.ready(nodes, READY_LIMIT).await?;
+    }
+    let apis: Vec<HttpApi> = cluster.node_apis.values().cloned().collect();
+    let refused = |error: ApiError| LiveError::Refused { why: error.to_string(), logs: folder.display().to_string() };
+    let overview = apis[0].get(OVERVIEW, READY_LIMIT).await.map_err(refused)?;
+    let version = overview["rabbitmq_version"].as_str().unwrap_or("of unknown version");
+    // A custom start script hides the version until now.
+    if let Some(why) = features::removed_feature(scenario, version) {
+        return Err(LiveError::io(format!("run `{}`", scenario.name))(io::Error::other(why)));
+    }
+    for (name, policy) in policies::for_scenario(scenario, !has_app && features::is_at_least_4(version)) {
+        let path = format!("/api/policies/%2F/{}", utf8_percent_encode(&name, NON_ALPHANUMERIC));
+        apis[0].call(Method::PUT, &path, policy.to_string(), READY_LIMIT).await.map_err(refused)?;
+    }
+    cluster.management = Management::Http(apis.clone());
+    leaders::watch(view, vhost, apis, nodes.iter().map(|node| (*node, cluster.log(*node))).collect());
+    Ok((cluster, format!("RabbitMQ {version}")))
+}
+
+fn number(address: &str) -> u16 {
+    address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("an address has a port")
+}
+
+/// What the nodes of this run know each other by, and nobody else.
+fn secret() -> io::Result<String> {
+    let mut bytes = [0; 16];
+    fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    Ok(bytes.iter().map(|byte| format!("{byte:02X}")).collect())
+}
+
+/// The user's lines for `rabbitmq.conf`, and what the scenario says otherwise.
+fn wanted(scenario: &Scenario) -> String {
+    let (own, timeout) = (scenario.rabbitmq_conf.trim_end(), scenario.cluster.consumer_timeout);
+    // RabbitMQ takes no zero for it.
+    let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
+    match timeout == CONSUMER_TIMEOUT || own.contains("consumer_timeout") {
+        true => own.to_owned(),
+        false => format!("{own}\nconsumer_timeout = {millis}"),
+    }
+}
+
+/// The node's `rabbitmq.conf`: the user's lines, and those without which the run could not be.
+fn settings(wanted: &str, first: NodeId, ports: &Ports, log: &Path) -> String {
+    let mut lines: Vec<String> = vec![wanted.trim_end().to_owned()];
+    if !wanted.contains("cluster_partition_handling") {
+        // What RabbitMQ's manual recommends for three nodes.
+        lines.push("cluster_partition_handling = pause_minority".to_owned());
+    }
+    lines.extend([
+        format!("listeners.tcp.1 = {}", ports.clients),
+        "management.tcp.ip = 127.0.0.1".to_owned(),
+        format!("management.tcp.port = {}", number(&ports.api)),
+        "log.console = false".to_owned(),
+        format!("log.file = {}", log.display()),
+        "cluster_formation.peer_discovery_backend = classic_config".to_owned(),
+        format!("cluster_formation.classic_config.nodes.1 = {}", name(first)),
+        String::new(),
+    ]);
+    lines.join("\n")
+}
+
+fn name(node: NodeId) -> String {
+    format!("{node}@localhost")
+}
+
+fn write_settings(data: &Path, settings: &str, secret: &str) -> io::Result<()> {
+    fs::create_dir_all(data)?;
+    fs::write(data.join("rabbitmq.conf"), settings)?;
+    fs::write(data.join("plugins"), "[rabbitmq_management].\n")?;
+    // Erlang reads it in the home folder, and only if it is nobody else's to read.
+    let cookie =
+        fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(data.join(".erlang.cookie"));
+    cookie?.write_all(secret.as_bytes())
+}
+
+fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'static str, String)> {
+    let file = |name: &str| data.join(name).display().to_string();
+    vec![
+        ("HOME", data.display().to_string()),
+        ("ERL_EPMD_ADDRESS", "127.0.0.1".to_owned()),
+        ("ERL_EPMD_PORT", mapper.to_string()),
+        ("ERL_CRASH_DUMP_SECONDS", "0".to_owned()),
+        // The Erlang program takes the place of the script, and ends with its standard input.
+        ("RABBITMQ_ALLOW_INPUT", "1".to_owned()),
+        ("RABBITMQ_NODENAME", name(node)),
+        ("RABBITMQ_DIST_PORT", number(&ports.nodes).to_string()),
+        ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-kernel inet_dist_use_interface {127,0,0,1}".to_owned()),
+        ("RABBITMQ_MNESIA_BASE", data.display().to_string()),
+        ("RABBITMQ_LOG_BASE", data.display().to_string()),
+        ("RABBITMQ_CONFIG_FILE", file("rabbitmq.conf")),
+        // Settings of the machine's own broker are not for these.
+        ("RABBITMQ_CONFIG_FILES", file("none/*.conf")),
+        ("RABBITMQ_ADVANCED_CONFIG_FILE", file("advanced.config")),
+        ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),
+        ("RABBITMQ_ENABLED_PLUGINS_FILE", file("plugins")),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_users_settings_stay_and_defaults_give_way() {
+        let address = |port: u16| format!("127.0.0.1:{port}");
+        let ports = Ports { clients: address(1), nodes: address(2), api: address(3) };
+        let written = |wanted: &str| settings(wanted, NodeId(1), &ports, Path::new("/x/n1.log"));
+        assert!(written("").contains("cluster_partition_handling = pause_minority"));
+        let autoheal = written("cluster_partition_handling = autoheal\n");
+        assert!(autoheal.starts_with("cluster_partition_handling = autoheal\nlisteners.tcp.1 = 127.0.0.1:1\n"));
+        assert!(!autoheal.contains("pause_minority"));
+        assert!(autoheal.contains("nodes.1 = n1@localhost\n"));
+    }
+}

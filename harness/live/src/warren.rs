@@ -1,0 +1,171 @@
+//! Warren's nodes: processes of this program.
+
+use std::{
+    collections::BTreeMap,
+    io::Read,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use ferret_scenario::{CONSUMER_TIMEOUT, Scenario};
+use ferret_workload::policies;
+use warren::{
+    node::{Config, Definitions},
+    operator,
+    operator::{Reply, Request},
+    platform::real::RealAsker,
+    process, routing,
+};
+use warren_platform::NodeId;
+
+use super::{
+    ASK, LiveError, StartOptions, View,
+    cluster::{Cluster, Launch, free_ports},
+    management::Management,
+    queue_names::QueueNames,
+    real::{sleep, spawn},
+};
+
+/// Gives a node the default delivery limit of `warren serve`. Older builds would refuse a flag.
+const DELIVERY_LIMIT: &str = "FERRET_NODE_DELIVERY_LIMIT";
+
+/// What a node's process is told.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodePlan {
+    pub node: NodeId,
+    /// Where it takes clients.
+    pub clients: String,
+    /// Where it awaits the other nodes.
+    pub cluster: String,
+    /// Where it reaches each node of the cluster.
+    pub peers: BTreeMap<NodeId, String>,
+    pub data: PathBuf,
+    /// A file of what the cluster is to have from the start.
+    pub definitions: Option<PathBuf>,
+    /// How long its clients may keep a message; nodes of earlier builds know only the usual time.
+    pub consumer_timeout: Option<Duration>,
+    /// Bytes that messages may take of its memory, if there is a limit.
+    pub memory: Option<u64>,
+}
+
+impl NodePlan {
+    /// The words behind `ferret`, which [`run_node`] understands.
+    fn arguments(&self) -> Vec<String> {
+        let peers = self.peers.iter().map(|(node, address)| format!("--peer={}={address}", node.0));
+        let mut arguments = vec![
+            "node".to_owned(),
+            format!("--node={}", self.node.0),
+            format!("--clients={}", self.clients),
+            format!("--cluster={}", self.cluster),
+            format!("--data={}", self.data.display()),
+        ];
+        arguments.extend(peers);
+        arguments.extend(self.definitions.iter().map(|file| format!("--definitions={}", file.display())));
+        arguments.extend(self.consumer_timeout.map(|timeout| format!("--consumer-timeout={}", timeout.as_millis())));
+        arguments.extend(self.memory.map(|bytes| format!("--memory={bytes}")));
+        arguments
+    }
+}
+
+/// Runs a node in this process, until standard input ends: the process that has started it is gone then, or wants this
+/// one to go.
+///
+/// # Errors
+/// In words: why the node could not start, or go on.
+pub fn run_node(plan: NodePlan) -> Result<(), String> {
+    process::log_to_stderr();
+    let mut config = Config::new(plan.node, plan.clients, plan.peers);
+    config.cluster_address = plan.cluster;
+    config.clients.consumer_timeout = plan.consumer_timeout.unwrap_or(config.clients.consumer_timeout);
+    config.clients.contents_max = plan.memory.unwrap_or(config.clients.contents_max);
+    config.clients.delivery_limit = std::env::var(DELIVERY_LIMIT).ok().and_then(|limit| limit.parse().ok());
+    if let Some(file) = plan.definitions {
+        let text = std::fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        config.definitions = Some(Definitions::read(&text)?);
+    }
+    std::thread::Builder::new()
+        .name("parent".to_owned())
+        .spawn(|| {
+            let mut word = [0];
+            while let Ok(1..) = std::io::stdin().read(&mut word) {}
+            // As abrupt as a kill, which a node survives.
+            std::process::exit(0);
+        })
+        .map_err(|error| format!("cannot start: {error}"))?;
+    process::run_as_program(config, &plan.data, (Vec::new(), None), process::stop_signal())
+}
+
+/// Starts the scenario's nodes, each with the program `program`, and goes on asking them who leads what.
+pub(super) async fn start(
+    program: &Path,
+    folder: &Path,
+    scenario: &Scenario,
+    StartOptions { view, wires, vhost, has_app }: StartOptions<'_>,
+) -> Result<Cluster, LiveError> {
+    let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
+    let mut free = free_ports(2 * nodes.len()).await?.into_iter();
+    let mut port = || free.next().expect("two for each node");
+    let ports: BTreeMap<NodeId, [String; 2]> = nodes.iter().map(|node| (*node, [port(), port()])).collect();
+    let mut cluster = Cluster::new(folder, wires.clone());
+    for (&node, [clients, meeting]) in &ports {
+        let mut peers = BTreeMap::new();
+        for (&peer, [_, address]) in &ports {
+            let reached = match peer == node {
+                true => address.clone(),
+                false => wires.lay(node, peer, address.clone()).map_err(LiveError::io("open a port"))?,
+            };
+            peers.insert(peer, reached);
+        }
+        let data = folder.join(format!("{node}"));
+        let mut definitions = None;
+        if let Some(json) = policies::definitions(scenario, node) {
+            let file = folder.join(format!("{node}.definitions.json"));
+            let written = std::fs::write(&file, json.to_string());
+            written.map_err(LiveError::io(format!("write to {}", file.display())))?;
+            definitions = Some(file);
+        }
+        let plan = NodePlan {
+            node,
+            clients: clients.clone(),
+            cluster: meeting.clone(),
+            peers,
+            data: data.clone(),
+            definitions,
+            consumer_timeout: Some(scenario.cluster.consumer_timeout).filter(|timeout| *timeout != CONSUMER_TIMEOUT),
+            memory: scenario.cluster.memory,
+        };
+        let variables = Vec::from_iter(has_app.then(|| (DELIVERY_LIMIT, "20".to_owned())));
+        let launch = Launch { program: program.to_owned(), arguments: plan.arguments(), variables, data };
+        cluster.add(node, launch, clients.clone())?;
+    }
+    for node in nodes {
+        cluster.start_node(node)?;
+    }
+    let addresses: Vec<String> = ports.into_values().map(|[_, meeting]| meeting).collect();
+    cluster.management = Management::Operator(addresses.clone());
+    watch(view.clone(), QueueNames::new(vhost), addresses);
+    Ok(cluster)
+}
+
+fn watch(view: View, mut names: QueueNames, desks: Vec<String>) {
+    spawn(async move {
+        let asker = RealAsker::new();
+        loop {
+            let told = operator::ask(&asker, &desks, &Request::Members, Duration::from_secs(2)).await;
+            if let Ok(Reply::Members(mut groups)) = told {
+                // Register all queues first: the view must not compare the terms of two queues with the same name.
+                for (vhost, queue) in groups.iter().filter_map(|group| group.queue.as_deref()).map(routing::split) {
+                    names.selects(vhost, queue);
+                }
+                groups.retain_mut(|group| {
+                    let Some(full_name) = group.queue.take() else { return true };
+                    let (vhost, queue) = routing::split(&full_name);
+                    group.queue = Some(queue.to_owned());
+                    names.selects(vhost, queue)
+                });
+                view.borrow_mut().told(&groups);
+            }
+            sleep(ASK).await;
+        }
+    });
+}

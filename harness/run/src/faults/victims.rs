@@ -1,0 +1,57 @@
+//! Whom a step may harm, for the checkers: what nothing has harmed owes everything.
+//!
+//! Rather one too many than one too few: a partition is taken to harm all whom it names, and a ring everybody. What an
+//! operator asks for harms nobody, unless a node is to leave: a correct cluster goes on serving through it.
+
+use std::collections::BTreeSet;
+
+use ferret_history::{ClientId, History, Victim};
+use ferret_scenario::{Action, AdminAction, Partition, Reset, Trouble};
+use warren_platform::NodeId;
+
+use super::wording::{Named, touched};
+
+/// `cluster` are the nodes that are to run.
+pub fn victims(action: &Action<Named>, cluster: &[NodeId], history: &History) -> BTreeSet<Victim> {
+    match action {
+        Action::Reset(Reset::Client(group)) | Action::Client { client: group, .. } => clients(group, history),
+        Action::Partition(Partition::Ring | Partition::Bridge(_)) => {
+            cluster.iter().copied().map(Victim::Node).collect()
+        }
+        Action::Operate { admin_action, .. } if *admin_action != AdminAction::RemoveMember => BTreeSet::new(),
+        Action::Heal | Action::Restart { .. } | Action::Trouble { trouble: Trouble::BackUp, .. } => BTreeSet::new(),
+        action => touched(action).into_iter().map(Victim::Node).collect(),
+    }
+}
+
+/// The clients of a group: `con-1`, `con-2`, … of `con`.
+fn clients(group: &str, history: &History) -> BTreeSet<Victim> {
+    let of_group = |name: &String| name.rsplit_once('-').is_some_and(|(of, _)| of == group);
+    let found = (0..).map(ClientId).zip(&history.clients).filter(|(_, name)| of_group(name));
+    found.map(|(client, _)| Victim::Client(client)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_scenario::ClientTrouble;
+
+    use super::*;
+
+    fn named(nodes: &[u64]) -> Named {
+        Named { nodes: nodes.iter().copied().map(NodeId).collect(), ..Named::default() }
+    }
+
+    #[test]
+    fn a_step_harms_whom_it_names_and_an_operator_nobody_but_who_is_to_leave() {
+        let names = ["pub-1", "con-1", "con-2", "con-old-1"].map(str::to_owned);
+        let history = History { clients: names.into(), ..History::default() };
+        let harmed = |action| victims(&action, &[1, 2, 3].map(NodeId), &history).into_iter().collect::<Vec<_>>();
+        let nodes = |nodes: &[u64]| nodes.iter().map(|node| Victim::Node(NodeId(*node))).collect::<Vec<_>>();
+        assert_eq!(harmed(Action::Partition(Partition::Isolate(named(&[2])))), nodes(&[2]));
+        assert_eq!(harmed(Action::Partition(Partition::Ring)), nodes(&[1, 2, 3]));
+        assert_eq!(harmed(Action::Operate { node: named(&[3]), admin_action: AdminAction::Shrink { queue: 0 } }), []);
+        assert_eq!(harmed(Action::Operate { node: named(&[3]), admin_action: AdminAction::RemoveMember }), nodes(&[3]));
+        let crash = Action::Client { client: "con".into(), trouble: ClientTrouble::Crash };
+        assert_eq!(harmed(crash), [1, 2].map(|client| Victim::Client(ClientId(client))));
+    }
+}

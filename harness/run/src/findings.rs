@@ -1,0 +1,202 @@
+//! Findings about the clients of a run: their severity, and the findings about built-in clients.
+
+use ferret_history::{History, QueueId};
+use ferret_reports::{InvariantResult, InvariantVerdict, grouped};
+use ferret_scenario::{
+    Scenario,
+    findings::{ACKS, DROPS, DURABILITY, POISON, Severity, is_finding},
+};
+
+use super::measure::{Cause, Discards};
+
+/// Turns each violated finding whose severity is `warn` into a warning, and makes undecided results count.
+///
+/// Built-in clients do what the scenario asks for, so all findings about them are warnings by default.
+pub(super) fn apply_severities(scenario: &Scenario, has_application: bool, found: &mut [InvariantResult]) {
+    let severities = scenario.severities();
+    for result in found {
+        let configured = severities.get(&result.name).copied();
+        let default = match has_application {
+            true => Severity::default_of(&result.name),
+            false => is_finding(&result.name).then_some(Severity::Warn),
+        };
+        match result.verdict {
+            InvariantVerdict::Violated if configured.or(default) == Some(Severity::Warn) => result.make_warning(),
+            InvariantVerdict::Undecided => result.required = true,
+            InvariantVerdict::Vacuous => {}
+            _ => result.required |= configured == Some(Severity::Fail),
+        }
+    }
+}
+
+/// The findings that occurred, as violations, and the results of all that the scenario sets to `fail`.
+pub(super) fn of_builtin_clients(
+    scenario: &Scenario,
+    history: &History,
+    discards: &Discards,
+    published: u64,
+) -> Vec<InvariantResult> {
+    let risks = scenario.risks();
+    let of_settings = |result: InvariantResult, lost: &str| {
+        let found = risks.iter().filter(|risk| risk.is_certain && risk.finding == result.name);
+        let sentences: Vec<String> = found.map(|risk| risk.explanation.clone()).collect();
+        violated_by(result, lost.to_owned(), &sentences)
+    };
+    let of_messages =
+        |name, promise| discarded(holding(name, promise, published, "publishes"), scenario, history, discards);
+    let (queues, readers) = (scenario.queues.len() as u64, (scenario.consumers.len() + scenario.getters.len()) as u64);
+    let mut results = vec![
+        of_settings(
+            holding(DURABILITY, "confirmed messages go to quorum queues", queues, "queues"),
+            "confirmed messages are at risk",
+        ),
+        of_settings(
+            holding(ACKS, "a message is acked only after it is processed", readers, "groups of clients"),
+            "a consumer can lose messages",
+        ),
+        of_messages(POISON, "no message is dropped at a delivery limit"),
+        of_messages(DROPS, "no message is dropped by a TTL, a length limit or a reject"),
+    ];
+    let mut failing = scenario.severities();
+    failing.retain(|_, severity| *severity == Severity::Fail);
+    results.retain(|result| failing.remove(&result.name).is_some() || result.verdict == InvariantVerdict::Violated);
+    results.extend(failing.keys().map(|name| holding(name, "checked only for an application", 0, "applications")));
+    results
+}
+
+/// Adds the discarded messages that belong to the finding `result`.
+fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, discards: &Discards) -> InvariantResult {
+    // A dead letter that should have reached another queue is the broker's fault: `dead-letter` reports it.
+    let dead_end = |&(QueueId(queue), cause): &(QueueId, Cause)| {
+        let name = &scenario.queues.get(queue as usize)?.name;
+        let is_relevant = (cause == Cause::DeliveryLimit) == (result.name == POISON);
+        let why = |is_rejected| scenario.dead_end(queue as usize, is_rejected);
+        // A rejected message can return through a retry loop and then expire before its next delivery.
+        let may_drop_later = scenario.queues[queue as usize].rules.drop_unseen();
+        Some((name, why(cause == Cause::Rejected && !may_drop_later).filter(|_| is_relevant)?))
+    };
+    let (mut total, mut sentences) = (0, Vec::new());
+    for (case, (count, first)) in &discards.counted {
+        let Some((queue, why)) = dead_end(case) else { continue };
+        let how = match case.1 {
+            Cause::DeliveryLimit => "exceeded the delivery limit of",
+            Cause::Rejected => "got a reject in",
+            Cause::Expired => "expired in",
+            Cause::Overflow => "exceeded the length limit of",
+            Cause::ExpiredOrOverflow => "exceeded the TTL or the length limit of",
+        };
+        let publisher = history.clients.get(first.publisher.0 as usize).map_or("?", String::as_str);
+        sentences.push(format!("{} {how} `{queue}` (first: {publisher}/{}). {why}.", grouped(*count), first.sequence));
+        total += count;
+    }
+    let lacks_confirms = scenario.publishers.iter().any(|group| !group.confirms && !group.transactions);
+    let mut uncertain = discards.uncertain.iter().chain(discards.unconfirmed.iter().filter(|_| lacks_confirms));
+    if total == 0
+        && let Some((queue, _)) = uncertain.find_map(dead_end)
+    {
+        let explanation = Some(format!(
+            "messages for `{queue}` are missing, and the queue may have dropped them. To decide it, use confirms and \
+             manual acks, remove admins and delays, and let the final drain complete"
+        ));
+        return InvariantResult { verdict: InvariantVerdict::Undecided, explanation, ..result };
+    }
+    let lost = format!("{} {} dropped", grouped(total), if total == 1 { "message was" } else { "messages were" });
+    violated_by(result, lost, &sentences)
+}
+
+/// Returns `result` unchanged if there are no `sentences`.
+fn violated_by(result: InvariantResult, lost: String, sentences: &[String]) -> InvariantResult {
+    const SHOWN: usize = 3;
+    let explanation = match sentences.len() {
+        0 => return result,
+        1..=SHOWN => sentences.join(" "),
+        all => format!("{} And {} more.", sentences[..SHOWN].join(" "), all - SHOWN),
+    };
+    InvariantResult { verdict: InvariantVerdict::Violated, lost: Some(lost), explanation: Some(explanation), ..result }
+}
+
+fn holding(name: &str, promise: &str, checked: u64, unit: &str) -> InvariantResult {
+    InvariantResult {
+        name: name.to_owned(),
+        promise: promise.to_owned(),
+        verdict: if checked == 0 { InvariantVerdict::Vacuous } else { InvariantVerdict::Holds },
+        required: false,
+        checked,
+        unit: unit.to_owned(),
+        lost: None,
+        explanation: None,
+        witness: Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_history::{ChannelId, Delivery, Event, EventKind, Nanos};
+    use ferret_reports::{RunRecord, Standstill, Verdict};
+
+    use super::*;
+    use crate::judged_application;
+
+    fn delivery() -> EventKind {
+        let delivery = Delivery { message: None, redelivered: false, delivery_count: None, tag: 1 };
+        EventKind::Deliver { channel: ChannelId(0), queue: QueueId(0), delivery }
+    }
+
+    fn judged(expect: &str, events: Vec<EventKind>, found: Vec<InvariantResult>, pauses: Vec<Standstill>) -> RunRecord {
+        let text = format!(
+            "version = 1\nname = 's'\nrun.duration = '1s'\ncluster.nodes = 1\nqueues = [{{ name = 'q' }}]\n\
+             [expect]\n{expect}"
+        );
+        let scenario = Scenario::parse_for_application("s", &text).unwrap();
+        let events = events.into_iter().map(|kind| Event { at: Nanos(0), kind }).collect();
+        let history = History { events, queues: vec!["q".to_owned()], ..History::default() };
+        judged_application(&scenario, 1, history, Vec::new(), (&[], found), false, pauses).0
+    }
+
+    #[test]
+    fn severity_decides_whether_a_finding_fails_and_never_hides_an_undecided_result() {
+        use InvariantVerdict::{Holds, Undecided, Violated};
+        for (expect, name, verdict, expected) in [
+            ("", POISON, Violated, (Verdict::Violated, 0)),
+            ("findings.app-poison = 'warn'", POISON, Violated, (Verdict::Pass, 1)),
+            ("", DURABILITY, Violated, (Verdict::Pass, 1)),
+            ("findings.app-durability = 'fail'", DURABILITY, Violated, (Verdict::Violated, 0)),
+            ("findings.app-durability = 'fail'", DURABILITY, Holds, (Verdict::Pass, 0)),
+            ("", "no-confirmed-loss", Violated, (Verdict::Violated, 0)),
+            ("invariants = []", "no-confirmed-loss", Undecided, (Verdict::Undecided, 0)),
+            ("violated = ['no-confirmed-loss']", "no-confirmed-loss", Undecided, (Verdict::Undecided, 0)),
+            ("", DROPS, Undecided, (Verdict::Undecided, 0)),
+        ] {
+            let found = vec![InvariantResult { verdict, ..holding(name, "", 1, "messages") }];
+            let record = judged(expect, vec![delivery()], found, Vec::new());
+            assert_eq!((record.verdict, record.warnings().count()), expected, "{expect} {name} {verdict:?}");
+        }
+    }
+
+    #[test]
+    fn an_application_that_only_consumes_is_tested_and_an_idle_one_is_not() {
+        let verdict = |events| judged("", events, Vec::new(), Vec::new()).verdict;
+        assert_eq!(verdict(vec![delivery(), EventKind::DrainBegan]), Verdict::Pass);
+        assert_eq!(verdict(vec![EventKind::DrainBegan, delivery()]), Verdict::Vacuous);
+    }
+
+    #[test]
+    fn a_standstill_crosses_the_threshold_if_it_is_too_long_or_never_ends() {
+        let verdict = |limit: &str, pauses: &[(u64, bool)]| {
+            let pause = |&(ms, went_on): &(u64, bool)| Standstill {
+                client: "worker".to_owned(),
+                from_ns: 0,
+                to_ns: ms * 1_000_000,
+                went_on,
+                went_on_as: None,
+            };
+            let expect = format!("thresholds.'standstill.max' = '{limit}'");
+            judged(&expect, vec![delivery()], Vec::new(), pauses.iter().map(pause).collect()).verdict
+        };
+        assert_eq!(verdict("< 2s", &[]), Verdict::Pass);
+        assert_eq!(verdict("< 2s", &[(1999, true)]), Verdict::Pass);
+        assert_eq!(verdict("< 2s", &[(2000, true)]), Verdict::Threshold);
+        assert_eq!(verdict("< 2s", &[(1999, true), (500, false)]), Verdict::Threshold);
+        assert_eq!(verdict("> 1ms", &[(500, false)]), Verdict::Threshold);
+    }
+}

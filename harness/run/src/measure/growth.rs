@@ -1,0 +1,105 @@
+//! How large nodes and queues grew.
+
+use std::collections::BTreeMap;
+
+use ferret_history::{History, Nanos};
+use ferret_reports::{DiskSample, Growth};
+use warren_platform::{GroupId, Observation};
+
+pub(super) struct Depths {
+    bucket_ns: u64,
+    queues: BTreeMap<GroupId, Depth>,
+    /// The most messages that a queue had, and its name.
+    deepest: (u64, String),
+}
+
+/// A queue as the first replica to tell each fact tells it.
+#[derive(Default)]
+struct Depth {
+    name: String,
+    /// Messages are numbered from 1 on.
+    numbered: u64,
+    /// A bit for each.
+    settled: Vec<u64>,
+    settled_count: u64,
+    /// The most messages that it had in each bucket.
+    peaks: Vec<u64>,
+}
+
+impl Depths {
+    pub(super) fn new(bucket_ns: u64) -> Self {
+        Self { bucket_ns, queues: BTreeMap::new(), deepest: (0, String::new()) }
+    }
+
+    pub(super) fn see(&mut self, at: Nanos, observation: &Observation) {
+        let bucket = || usize::try_from(at.0 / self.bucket_ns).expect("few buckets");
+        match observation {
+            Observation::GroupOpened { group, queue } if *group != GroupId::META => {
+                self.queues.entry(*group).or_default().name.clone_from(queue);
+            }
+            Observation::Enqueued { group, last } => {
+                let queue = self.queues.entry(*group).or_default();
+                let bucket = bucket();
+                queue.reach(bucket);
+                queue.numbered = queue.numbered.max(*last);
+                let depth = queue.depth();
+                queue.peaks[bucket] = queue.peaks[bucket].max(depth);
+                if depth > self.deepest.0 {
+                    self.deepest.0 = depth;
+                    self.deepest.1.clone_from(&queue.name);
+                }
+            }
+            Observation::Settled { group, message } => {
+                let queue = self.queues.entry(*group).or_default();
+                queue.reach(bucket());
+                queue.settle(*message);
+            }
+            _ => {}
+        }
+    }
+
+    /// Also each queue's peaks. The last one stands for all later buckets.
+    pub(super) fn finish(self, history: &History) -> (Growth, BTreeMap<GroupId, Vec<u64>>) {
+        let largest = |bytes: fn(&DiskSample) -> u64| {
+            let sample = history.samples.disks.iter().rev().max_by_key(|sample| bytes(sample));
+            let node = sample.and_then(|sample| history.nodes.get(sample.node as usize));
+            (sample.map_or(0, bytes), node.map(ToString::to_string).unwrap_or_default())
+        };
+        let (disk_max_bytes, disk_max_node) = largest(|sample| sample.stored);
+        let (memory_max_bytes, memory_max_node) = largest(|sample| sample.memory);
+        let (queue_depth_max, queue_depth_max_queue) = self.deepest;
+        let memory_max_bytes = Some(memory_max_bytes);
+        let growth = Growth {
+            disk_max_bytes,
+            disk_max_node,
+            memory_max_bytes,
+            memory_max_node,
+            queue_depth_max,
+            queue_depth_max_queue,
+        };
+        let peaks = |(group, mut queue): (GroupId, Depth)| {
+            queue.reach(queue.peaks.len());
+            (group, queue.peaks)
+        };
+        (growth, self.queues.into_iter().map(peaks).collect())
+    }
+}
+
+impl Depth {
+    fn depth(&self) -> u64 {
+        self.numbered.saturating_sub(self.settled_count)
+    }
+
+    /// Nothing has changed up to the beginning of this bucket.
+    fn reach(&mut self, bucket: usize) {
+        self.peaks.resize(self.peaks.len().max(bucket + 1), self.depth());
+    }
+
+    fn settle(&mut self, message: u64) {
+        let word = usize::try_from(message / 64).expect("a history has fewer messages than memory has bits");
+        self.settled.resize(self.settled.len().max(word + 1), 0);
+        let bit = 1 << (message % 64);
+        self.settled_count += u64::from(self.settled[word] & bit == 0);
+        self.settled[word] |= bit;
+    }
+}

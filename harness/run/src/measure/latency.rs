@@ -1,0 +1,108 @@
+//! How long confirms and deliveries took, and how many there were, over virtual time.
+
+use ferret_history::Nanos;
+use ferret_reports::{Latency, LatencyBucket, Quantiles};
+use hdrhistogram::Histogram;
+
+/// Buckets of a chart, at most.
+const BUCKETS_MAX: u64 = 240;
+/// Lengths that a bucket may have, in nanoseconds: round numbers that a reader can count with.
+const BUCKET_LENGTHS: [u64; 8] = [
+    100_000_000,
+    200_000_000,
+    500_000_000,
+    1_000_000_000,
+    2_000_000_000,
+    5_000_000_000,
+    10_000_000_000,
+    60_000_000_000,
+];
+
+/// The length of the buckets for a run that ends at `end`, in nanoseconds.
+pub(super) fn bucket_length(end: Nanos) -> u64 {
+    let [shortest, .., longest] = BUCKET_LENGTHS;
+    debug_assert!(shortest < longest);
+    BUCKET_LENGTHS.into_iter().find(|length| end.0 / length < BUCKETS_MAX).unwrap_or(longest)
+}
+
+pub(super) struct Latencies {
+    bucket_ns: u64,
+    buckets: Vec<LatencyBucket>,
+    /// How long deliveries took in each bucket that is closed.
+    deliveries: Vec<Option<Quantiles>>,
+    /// The confirms and the deliveries of the last bucket.
+    latest: [Histogram<u64>; 2],
+    confirm: Histogram<u64>,
+    end_to_end: Histogram<u64>,
+}
+
+impl Latencies {
+    pub(super) fn new(bucket_ns: u64) -> Self {
+        let (buckets, deliveries, latest) = (Vec::new(), Vec::new(), [histogram(), histogram()]);
+        Self { bucket_ns, buckets, deliveries, latest, confirm: histogram(), end_to_end: histogram() }
+    }
+
+    pub(super) fn published(&mut self, at: Nanos) {
+        self.bucket(at).published += 1;
+    }
+
+    pub(super) fn confirmed(&mut self, at: Nanos, sent: Nanos) {
+        self.bucket(at).confirmed += 1;
+        self.confirm.saturating_record(at.0 - sent.0);
+        self.latest[0].saturating_record(at.0 - sent.0);
+    }
+
+    /// `sent`: when it was published, if this is its first delivery.
+    pub(super) fn delivered(&mut self, at: Nanos, sent: Option<Nanos>) {
+        self.bucket(at).delivered += 1;
+        if let Some(sent) = sent {
+            self.end_to_end.saturating_record(at.0 - sent.0);
+            self.latest[1].saturating_record(at.0 - sent.0);
+        }
+    }
+
+    /// All but what concerns service; and how long deliveries took in each bucket.
+    pub(super) fn finish(mut self, end: Nanos) -> (Latency, Vec<Option<Quantiles>>) {
+        self.bucket(end);
+        self.close_bucket();
+        let latency = Latency {
+            bucket_ns: self.bucket_ns,
+            buckets: self.buckets,
+            confirm: quantiles(&self.confirm),
+            end_to_end: quantiles(&self.end_to_end),
+            ..Latency::default()
+        };
+        (latency, self.deliveries)
+    }
+
+    fn bucket(&mut self, at: Nanos) -> &mut LatencyBucket {
+        let place = usize::try_from(at.0 / self.bucket_ns).expect("few buckets");
+        if place >= self.buckets.len() {
+            self.close_bucket();
+            self.buckets.resize(place + 1, LatencyBucket::default());
+        }
+        &mut self.buckets[place]
+    }
+
+    fn close_bucket(&mut self) {
+        let [confirms, deliveries] = self.latest.each_mut().map(|latest| quantiles(latest).inspect(|_| latest.reset()));
+        self.deliveries.resize(self.buckets.len(), None);
+        if let (Some(bucket), Some(last)) = (self.buckets.last_mut(), self.deliveries.last_mut()) {
+            (bucket.confirm, *last) = (confirms, deliveries);
+        }
+    }
+}
+
+fn histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1_000, 3_600_000_000_000, 3).expect("constant bounds are valid")
+}
+
+fn quantiles(histogram: &Histogram<u64>) -> Option<Quantiles> {
+    (!histogram.is_empty()).then(|| Quantiles {
+        count: histogram.len(),
+        p50_ns: histogram.value_at_quantile(0.5),
+        p90_ns: histogram.value_at_quantile(0.9),
+        p99_ns: histogram.value_at_quantile(0.99),
+        max_ns: histogram.max(),
+    })
+}

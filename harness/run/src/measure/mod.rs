@@ -1,0 +1,254 @@
+//! From events to a run's figures, in one pass that keeps only what is still under way.
+
+mod discards;
+mod growth;
+mod latency;
+mod service;
+mod sometimes;
+
+use std::collections::BTreeMap;
+
+use ferret_history::{Event, EventKind, History, MessageId, Nanos, Overview, PublishOutcome, QueueId};
+use ferret_reports::{Growth, Latency, MessageCounts, Outcome, Timeline};
+use ferret_scenario::Sometimes;
+
+pub(super) use self::discards::{Cause, Discards};
+use self::{discards::DiscardCounter, growth::Depths, latency::Latencies, service::Waiting, sometimes::Reached};
+use super::timeline::{ClientRole, Lanes};
+
+pub(super) struct Figures {
+    pub(super) messages: MessageCounts,
+    pub(super) latency: Latency,
+    pub(super) growth: Growth,
+    pub(super) timeline: Timeline,
+    pub(super) sometimes: BTreeMap<Sometimes, u64>,
+    /// Confirms in the slowest second of the load.
+    pub(super) throughput_min: Option<u32>,
+    /// A queue of which no client would notice that it is down.
+    pub(super) unwatched: Option<String>,
+    pub(super) overview: Overview,
+    pub(super) discards: Discards,
+}
+
+impl Figures {
+    /// Of a whole history.
+    pub(super) fn of(history: &History, roles: &[ClientRole]) -> Self {
+        let mut meter = Meter::new(history, roles, history.events.last().map_or(Nanos(0), |last| last.at));
+        history.events.iter().for_each(|event| meter.see(event));
+        meter.finish(history)
+    }
+}
+
+/// A request that has no answer yet.
+#[derive(Clone, Copy)]
+struct Sent {
+    at: Nanos,
+    queue: QueueId,
+}
+
+pub(super) struct Meter {
+    now: Nanos,
+    draining: bool,
+    unanswered: BTreeMap<MessageId, Sent>,
+    undelivered: BTreeMap<MessageId, Nanos>,
+    counts: MessageCounts,
+    latencies: Latencies,
+    waiting: Waiting,
+    depths: Depths,
+    reached: Reached,
+    lanes: Lanes,
+    discards: DiscardCounter,
+}
+
+impl Meter {
+    /// `history` has the names. Charts are cut for a run that ends at about `end`.
+    pub(super) fn new(history: &History, roles: &[ClientRole], end: Nanos) -> Self {
+        let bucket_ns = latency::bucket_length(end);
+        Self {
+            now: Nanos(0),
+            draining: false,
+            unanswered: BTreeMap::new(),
+            undelivered: BTreeMap::new(),
+            counts: MessageCounts::default(),
+            latencies: Latencies::new(bucket_ns),
+            waiting: Waiting::default(),
+            depths: Depths::new(bucket_ns),
+            reached: Reached::default(),
+            lanes: Lanes::new(history, roles, bucket_ns),
+            discards: DiscardCounter::new(history),
+        }
+    }
+
+    pub(super) fn see(&mut self, event: &Event) {
+        let at = event.at;
+        self.now = at;
+        self.waiting.see(event);
+        self.reached.see(&event.kind, self.draining);
+        self.lanes.see(event);
+        self.discards.see(&event.kind, self.draining);
+        match event.kind {
+            EventKind::Publish { message, queue, .. } => {
+                self.counts.published += 1;
+                self.latencies.published(at);
+                self.unanswered.insert(message, Sent { at, queue });
+                self.undelivered.insert(message, at);
+            }
+            EventKind::PublishOutcome { message, outcome } => self.outcome(at, message, outcome),
+            EventKind::Deliver { delivery, .. } | EventKind::GetReply { delivery: Some(delivery), .. } => {
+                self.counts.delivered += 1;
+                self.counts.redelivered += u64::from(delivery.redelivered);
+                self.counts.drained += u64::from(self.draining);
+                self.latencies.delivered(at, delivery.message.and_then(|message| self.undelivered.remove(&message)));
+            }
+            EventKind::Settle { .. } => self.counts.settled += 1,
+            EventKind::DrainBegan => self.draining = true,
+            EventKind::Observed { ref observation, .. } => self.depths.see(at, observation),
+            _ => {}
+        }
+    }
+
+    fn outcome(&mut self, at: Nanos, message: MessageId, outcome: PublishOutcome) {
+        match outcome {
+            PublishOutcome::Confirmed => self.counts.confirmed += 1,
+            PublishOutcome::Nacked => self.counts.nacked += 1,
+            PublishOutcome::Returned => self.counts.returned += 1,
+            PublishOutcome::Unknown => self.counts.unknown += 1,
+        }
+        let Some(sent) = self.unanswered.remove(&message) else { return };
+        self.waiting.answered(at, message, sent, outcome);
+        if outcome == PublishOutcome::Confirmed {
+            self.latencies.confirmed(at, sent.at);
+        }
+    }
+
+    /// `history` is what is left of the events, with the samples.
+    pub(super) fn finish(self, history: &History) -> Figures {
+        let (mut latency, deliveries) = self.latencies.finish(self.now);
+        let (growth, depths) = self.depths.finish(history);
+        let unwatched = self.waiting.unwatched().and_then(|queue| history.queues.get(queue.0 as usize).cloned());
+        let throughput_min = self.waiting.throughput_min();
+        let service = self.waiting.finish(self.now, &history.queues, &mut latency);
+        Figures {
+            messages: self.counts,
+            latency,
+            growth,
+            timeline: self.lanes.finish(self.now),
+            sometimes: self.reached.finish(history),
+            throughput_min,
+            unwatched,
+            overview: Overview { service, deliveries, depths },
+            discards: self.discards.finish(),
+        }
+    }
+}
+
+/// An outcome as reports name it.
+pub(super) fn in_report(outcome: PublishOutcome) -> Outcome {
+    match outcome {
+        PublishOutcome::Confirmed => Outcome::Confirmed,
+        PublishOutcome::Nacked => Outcome::Nacked,
+        PublishOutcome::Returned => Outcome::Returned,
+        PublishOutcome::Unknown => Outcome::Unknown,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ferret_history::{ChannelId, ClientId, Connection};
+    use warren_platform::NodeId;
+
+    use super::*;
+
+    fn figures(history: &History) -> Figures {
+        Figures::of(history, &[ClientRole { name: "pub-1".to_owned(), role: "publisher" }])
+    }
+
+    fn latency(history: &History) -> Latency {
+        figures(history).latency
+    }
+
+    fn history(events: Vec<(u64, EventKind)>) -> History {
+        let events = events.into_iter().map(|(ms, kind)| Event { at: Nanos(ms * 1_000_000), kind }).collect();
+        History { events, ..History::default() }
+    }
+
+    fn message(sequence: u64) -> MessageId {
+        MessageId { publisher: ClientId(0), sequence, attempt: 1 }
+    }
+
+    fn publish(sequence: u64) -> EventKind {
+        EventKind::Publish { message: message(sequence), queue: QueueId(0), channel: ChannelId(0) }
+    }
+
+    fn confirm(sequence: u64) -> EventKind {
+        EventKind::PublishOutcome { message: message(sequence), outcome: PublishOutcome::Confirmed }
+    }
+
+    #[test]
+    fn unavailability_is_the_longest_wait_without_any_confirm() {
+        let figures = latency(&history(vec![
+            (0, publish(1)),
+            (10, confirm(1)),
+            (500, publish(2)),
+            (600, publish(3)),
+            (1500, confirm(3)),
+            (1600, confirm(2)),
+        ]));
+        assert_eq!(figures.unavailable_max_ns, 1_000_000_000);
+        assert_eq!(figures.confirm.expect("confirms").count, 3);
+    }
+
+    #[test]
+    fn recovery_counts_from_the_end_of_a_fault_to_the_next_confirm() {
+        let figures =
+            latency(&history(vec![(0, publish(1)), (100, EventKind::FaultEnded { fault: 0 }), (350, confirm(1))]));
+        assert_eq!((figures.recovery_max_ns, figures.recovery_measured), (250_000_000, true));
+        let figures = latency(&history(vec![(0, publish(1)), (350, confirm(1))]));
+        assert_eq!(
+            (figures.recovery_max_ns, figures.recovery_measured),
+            (0, false),
+            "there is nothing to recover from"
+        );
+    }
+
+    /// All nodes are down from 5 s to 15 s and not yet up at 20 s, when the load ends; they are at 25 s.
+    #[test]
+    fn what_does_not_recover_by_the_end_of_the_load_counts_up_to_there() {
+        let unknown = EventKind::PublishOutcome { message: message(2), outcome: PublishOutcome::Unknown };
+        let run = |again: &[(u64, EventKind)]| {
+            let fault = (15_000, EventKind::FaultEnded { fault: 0 });
+            let stop = (20_000, EventKind::LoadStopped);
+            let first = [(0, publish(1)), (10, confirm(1)), (5_000, publish(2)), (5_020, unknown.clone())];
+            let events = first.into_iter().chain([fault]).chain(again.iter().cloned()).chain([stop]);
+            latency(&history(events.chain([(25_000, EventKind::Ended)]).collect()))
+        };
+        let figures = run(&[]);
+        assert_eq!((figures.unavailable_max_ns, figures.recovery_max_ns), (15_000_000_000, 5_000_000_000));
+        let opened = EventKind::ChannelOpened {
+            client: ClientId(0),
+            channel: ChannelId(1),
+            node: NodeId(1),
+            connection: Connection::New,
+        };
+        let figures = run(&[(16_000, opened), (16_001, publish(3)), (16_010, confirm(3))]);
+        assert_eq!((figures.unavailable_max_ns, figures.recovery_max_ns), (11_010_000_000, 1_010_000_000));
+    }
+
+    #[test]
+    fn a_queue_is_down_for_those_who_get_from_it_too_and_unknown_if_nobody_asks() {
+        let (channel, queue) = (ChannelId(0), QueueId(0));
+        let get = || EventKind::Get { channel, queue, no_ack: false };
+        let nothing = || EventKind::GetReply { channel, queue, delivery: None };
+        let stuck = latency(&history(vec![(0, get()), (10, nothing()), (500, get()), (6_500, nothing())]));
+        assert_eq!(stuck.unavailable_max_ns, 6_000_000_000);
+        let confirms = (1..60).flat_map(|at| [(500 + 100 * at, publish(at)), (501 + 100 * at, confirm(at))]);
+        let events = [(500, get())].into_iter().chain(confirms).chain([(6_500, nothing())]);
+        assert_eq!(latency(&history(events.collect())).unavailable_max_ns, 101_000_000, "it serves others");
+        let unconfirmed = EventKind::PublishOutcome { message: message(1), outcome: PublishOutcome::Unknown };
+        let mut blind = history(vec![(0, publish(1)), (0, unconfirmed)]);
+        blind.queues = vec!["orders".to_owned()];
+        assert_eq!(figures(&blind).unwatched.as_deref(), Some("orders"));
+        blind.events.push(Event { at: Nanos(1), kind: get() });
+        assert_eq!(figures(&blind).unwatched, None);
+    }
+}

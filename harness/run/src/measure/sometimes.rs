@@ -1,0 +1,57 @@
+//! How often each "sometimes" was reached.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{ClientId, Connection, EventKind, History, PublishOutcome};
+use ferret_scenario::Sometimes;
+use warren_platform::{GroupId, Observation};
+
+#[derive(Default)]
+pub(super) struct Reached {
+    counts: BTreeMap<Sometimes, u64>,
+    led: BTreeSet<GroupId>,
+    connected: BTreeSet<ClientId>,
+}
+
+impl Reached {
+    pub(super) fn see(&mut self, event: &EventKind, draining: bool) {
+        let what = match event {
+            EventKind::PublishOutcome { outcome, .. } => match outcome {
+                PublishOutcome::Confirmed => return,
+                PublishOutcome::Nacked => Sometimes::Nacked,
+                PublishOutcome::Returned => Sometimes::Returned,
+                PublishOutcome::Unknown => Sometimes::UnknownOutcome,
+            },
+            EventKind::GetReply { delivery: None, .. } if !draining => Sometimes::GetEmpty,
+            EventKind::Deliver { delivery, .. } | EventKind::GetReply { delivery: Some(delivery), .. }
+                if delivery.redelivered =>
+            {
+                Sometimes::Redelivered
+            }
+            EventKind::ChannelLost { reason, .. } if ferret_check::is_consumer_timeout(reason) => {
+                Sometimes::ConsumerTimeout
+            }
+            EventKind::ChannelOpened { client, connection: Connection::New, .. }
+                if !draining && !self.connected.insert(*client) =>
+            {
+                Sometimes::Reconnected
+            }
+            EventKind::Observed { observation, .. } => match observation {
+                Observation::BecameLeader { group, .. } if *group != GroupId::META && !self.led.insert(*group) => {
+                    Sometimes::LeaderChanged
+                }
+                Observation::SnapshotInstalled { .. } => Sometimes::SnapshotInstalled,
+                Observation::Compacted { .. } => Sometimes::Compacted,
+                _ => return,
+            },
+            _ => return,
+        };
+        *self.counts.entry(what).or_default() += 1;
+    }
+
+    /// A lock is never settled, so what is left of a `history` has all of it.
+    pub(super) fn finish(mut self, history: &History) -> BTreeMap<Sometimes, u64> {
+        self.counts.insert(Sometimes::LockOverlap, ferret_check::lock_overlaps(history));
+        self.counts
+    }
+}

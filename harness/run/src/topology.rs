@@ -1,0 +1,117 @@
+//! Exchanges and bindings as a scenario has them: what clients ask a broker for, and what checkers are to know.
+
+use std::time::Duration;
+
+use amq_protocol::types::{AMQPValue, FieldTable};
+use ferret_history::{Change, ClientId, ExchangeId, Publishing, QueueId};
+use ferret_scenario::{Admins, Binding, Exchange, ExchangeKind, Publishers, Request, Scenario, Way};
+use ferret_workload::admin::{BindingSetup, ExchangeSetup, Leads};
+use warren::routing::ALTERNATE_EXCHANGE;
+
+/// How publishers publish, where there is more to it than the name of a queue.
+pub(super) fn publishing(scenario: &Scenario) -> Vec<Publishing> {
+    let (mut publishing, mut first) = (Vec::new(), 0);
+    for Publishers { count, queue, exchange, routing, expires, delay, .. } in &scenario.publishers {
+        let by_more = |exchange: &usize| scenario.exchanges[*exchange].routes_by_more() || routing.key.is_some();
+        let taken_by = exchange
+            .filter(by_more)
+            .map(|exchange| scenario.taken_by(exchange, &scenario.routing_key(routing, *queue), &routing.headers));
+        let (ttl_ms, delay_ms) = (expires.map(millis), delay.map(millis));
+        if taken_by.is_some() || ttl_ms.is_some() || delay_ms.is_some() {
+            let how = |client| Publishing { client: ClientId(client), taken_by: taken_by.clone(), ttl_ms, delay_ms };
+            publishing.extend((first..first + count).map(how));
+        }
+        first += count;
+    }
+    publishing
+}
+
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// What makes all queues, exchanges and bindings as they are at the start, or only what has to do with one queue.
+pub(super) fn beginning(scenario: &Scenario, only: Option<usize>) -> Vec<Change> {
+    let of = |queue: &usize| only.is_none_or(|only| only == *queue);
+    let queues = (0..scenario.queues.len()).filter(of);
+    let mut changes: Vec<Change> = queues.map(|queue| Change::DeclareQueue { queue: queue_id(queue) }).collect();
+    changes.extend((0..scenario.exchanges.len()).flat_map(|index| exchange_with_bindings(scenario, index, only)));
+    changes
+}
+
+/// What makes an exchange with all its bindings, or `only` those of one queue.
+fn exchange_with_bindings(scenario: &Scenario, index: usize, only: Option<usize>) -> impl Iterator<Item = Change> {
+    let (exchange, of_file) = (exchange_id(index), &scenario.exchanges[index]);
+    let bound = of_file.numbered().filter(move |(binding, _)| only.is_none_or(|only| only == binding.queue));
+    let binds = bound.map(move |(binding, number)| Change::Bind { exchange, queue: queue_id(binding.queue), number });
+    [Change::DeclareExchange { exchange, fanout: of_file.kind == ExchangeKind::Fanout }].into_iter().chain(binds)
+}
+
+/// What the broker is to know of an exchange and of its bindings.
+pub(super) fn exchange_setup(scenario: &Scenario, exchange: &Exchange) -> ExchangeSetup {
+    let Exchange { name, kind, delayed, internal, alternate, .. } = exchange;
+    let mut arguments = FieldTable::default();
+    if *delayed {
+        arguments.insert("x-delayed-type".into(), AMQPValue::LongString(kind.name().into()));
+    }
+    if let Some(alternate) = alternate {
+        let name = scenario.exchanges[*alternate].name.as_str();
+        arguments.insert(ALTERNATE_EXCHANGE.into(), AMQPValue::LongString(name.into()));
+    }
+    let binding = |(binding, number): (&Binding, u16)| {
+        let leads = match binding.way {
+            Way::Straight => Leads::ToQueue,
+            Way::Exchange(next) => Leads::ToExchange(scenario.exchanges[next].name.clone()),
+            Way::Alternate => Leads::ByDeclaration,
+        };
+        let (key, arguments) = (binding.key(*kind, &scenario.queues), binding.arguments());
+        ((queue_id(binding.queue), number), BindingSetup { key, arguments, leads })
+    };
+    ExchangeSetup {
+        name: name.clone(),
+        kind: if *delayed { "x-delayed-message" } else { kind.name() },
+        internal: *internal,
+        arguments,
+        key: (*kind == ExchangeKind::Fanout).then(String::new),
+        bindings: exchange.numbered().map(binding).collect(),
+    }
+}
+
+/// The headers that exchanges look at.
+pub(super) fn headers(group: &Publishers) -> FieldTable {
+    let mut headers = group.routing.table();
+    if let Some(delay) = group.delay {
+        headers.insert("x-delay".into(), AMQPValue::LongLongInt(millis(delay).cast_signed()));
+    }
+    headers
+}
+
+/// What an admin's request is to the broker: to bind a queue is to make each of its bindings, and to declare an
+/// exchange is to make all that it had at the start.
+pub(super) fn changes(scenario: &Scenario, group: &Admins, request: Request) -> Vec<Change> {
+    let queue = queue_id(group.queue);
+    let index = || group.exchange.expect("requests about bindings have an exchange");
+    let each_binding = |change: fn(ExchangeId, QueueId, u16) -> Change| {
+        let own = scenario.exchanges[index()].numbered().filter(|(binding, _)| binding.queue == group.queue);
+        (0..own.count().max(1) as u16).map(|number| change(exchange_id(index()), queue, number)).collect()
+    };
+    match request {
+        Request::Declare => vec![Change::DeclareQueue { queue }],
+        Request::Delete => vec![Change::DeleteQueue { queue, if_empty: false, if_unused: false }],
+        Request::DeleteIfEmpty => vec![Change::DeleteQueue { queue, if_empty: true, if_unused: false }],
+        Request::DeleteIfUnused => vec![Change::DeleteQueue { queue, if_empty: false, if_unused: true }],
+        Request::Purge => vec![Change::Purge { queue }],
+        Request::Bind => each_binding(|exchange, queue, number| Change::Bind { exchange, queue, number }),
+        Request::Unbind => each_binding(|exchange, queue, number| Change::Unbind { exchange, queue, number }),
+        Request::DeleteExchange => vec![Change::DeleteExchange { exchange: exchange_id(index()) }],
+        Request::DeclareExchange => exchange_with_bindings(scenario, index(), None).collect(),
+    }
+}
+
+pub(super) fn exchange_id(exchange: usize) -> ExchangeId {
+    ExchangeId(u32::try_from(exchange).expect("few exchanges"))
+}
+
+pub(super) fn queue_id(queue: usize) -> QueueId {
+    QueueId(u32::try_from(queue).expect("few queues"))
+}

@@ -1,0 +1,221 @@
+//! From judgements and figures to one verdict: what a run must show, and whether it did.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use ferret_reports::{
+    FaultRecord, Growth, InvariantResult, InvariantVerdict, Latency, Quantiles, RunRecord, SometimesResult, Standstill,
+    ThresholdResult, Verdict, grouped, size, violated,
+};
+use ferret_scenario::{
+    Comparison, Expect, Invariant, Limit, Metric, Quantile, Scenario, Sometimes, findings::STANDSTILL_MAX,
+};
+
+use super::measure::Figures;
+
+/// The verdict of one run, with its reasons. What must happen *sometimes* is judged over all seeds, not here.
+pub fn verdict(
+    expect: &Expect,
+    invariants: &[InvariantResult],
+    faults: &[FaultRecord],
+    thresholds: &[ThresholdResult],
+) -> (Verdict, Vec<String>) {
+    let mut worst = Verdict::Pass;
+    let mut reasons = Vec::new();
+    let mut find = |verdict: Verdict, reason: String| {
+        worst = worst.max(verdict);
+        reasons.push(reason);
+    };
+    let expected: BTreeSet<&str> = expect.violated.iter().map(|invariant| invariant.name()).collect();
+    let why = |result: &InvariantResult| result.explanation.clone().unwrap_or("no explanation".to_owned());
+    for result in violated(invariants).filter(|result| !expected.contains(&*result.name)) {
+        find(Verdict::Violated, result.reason());
+    }
+    for result in invariants {
+        let name = result.name.as_str();
+        match result.verdict {
+            InvariantVerdict::Violated => {}
+            _ if expected.contains(name) => {
+                find(Verdict::Vacuous, format!("{name} should have been violated, and was not"));
+            }
+            InvariantVerdict::Undecided if result.required => {
+                find(Verdict::Undecided, format!("{name} is undecided: {}", why(result)));
+            }
+            InvariantVerdict::Vacuous if result.required => {
+                find(Verdict::Vacuous, format!("{name} had nothing to check"));
+            }
+            _ => {}
+        }
+    }
+    for fault in faults.iter().filter(|fault| !fault.bit && !fault.may_miss) {
+        let FaultRecord { step, kind, effect, .. } = fault;
+        let place = fault.written_at().map_or_else(String::new, |line| format!(", line {line}"));
+        let why = effect.strip_prefix("nothing: ").unwrap_or(effect);
+        find(Verdict::Vacuous, format!("step {step} ({kind}{place}) had no effect: {why}"));
+    }
+    let effective = faults.iter().filter(|fault| fault.bit).count();
+    if (effective as u64) < expect.effective_faults {
+        let (all, least) = (faults.len(), expect.effective_faults);
+        find(
+            Verdict::Vacuous,
+            format!("{effective} of {all} faults had an effect; {least} must, or nothing is tested"),
+        );
+    }
+    for threshold in thresholds.iter().filter(|threshold| !threshold.held) {
+        let (name, limit) = (&threshold.name, &threshold.limit);
+        let told = match &threshold.measured {
+            Some(measured) => format!("{name} is {measured}, not {limit}"),
+            None => format!("{name} was not measured, so nobody knows whether it is {limit}"),
+        };
+        find(Verdict::Threshold, told);
+    }
+    (worst, reasons)
+}
+
+/// The verdict of a run that was cut short: what is violated by then counts; what was not reached, missed or decided by
+/// then says nothing.
+pub fn of_a_part(expect: &Expect, invariants: &[InvariantResult]) -> (Verdict, Vec<String>) {
+    let expect = Expect { effective_faults: 0, ..expect.clone() };
+    let violated: Vec<InvariantResult> = violated(invariants).cloned().collect();
+    verdict(&expect, &violated, &[], &[])
+}
+
+/// How often each "sometimes" was reached.
+pub(super) fn sometimes(figures: &Figures, required: &BTreeSet<Sometimes>) -> Vec<SometimesResult> {
+    let result = |what: &Sometimes| SometimesResult {
+        name: what.name().into(),
+        required: required.contains(what),
+        count: figures.sometimes.get(what).copied().unwrap_or(0),
+    };
+    Sometimes::ALL.iter().map(result).collect()
+}
+
+/// Each threshold of the scenario against what was measured.
+pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &Figures) -> Vec<ThresholdResult> {
+    let unwatched = &figures.unwatched;
+    let judge = |threshold: &ferret_scenario::Threshold| {
+        let (measured, held) = match (threshold.metric, threshold.limit) {
+            (Metric::ThroughputMin, Limit::PerSecond(limit)) => {
+                let measured = figures.throughput_min;
+                let held = measured.is_some_and(|measured| threshold.comparison.holds(f64::from(measured), limit));
+                (measured.map(|measured| format!("{measured}/s")), held)
+            }
+            (Metric::UnavailableMax | Metric::RecoveryMax, _) if unwatched.is_some() => {
+                let queue = unwatched.as_deref().unwrap_or_default();
+                (Some(format!("unknown for queue {queue}, where nobody waits for an answer")), false)
+            }
+            (metric, limit) => {
+                let measured = measured(metric, record);
+                let held = measured.as_ref().is_some_and(|measured| measured.keeps_to(threshold.comparison, limit));
+                (measured.map(|measured| measured.text), held)
+            }
+        };
+        ThresholdResult { name: threshold.metric.name().into(), limit: threshold.text.clone(), measured, held }
+    };
+    expect.thresholds.iter().map(judge).collect()
+}
+
+/// The threshold `standstill.max`, if the scenario sets it. `standstills` is `None` if they were not measured.
+pub(super) fn standstill(scenario: &Scenario, standstills: Option<&[Standstill]>) -> Option<ThresholdResult> {
+    let (text, comparison, limit) = scenario.standstill_limit()?;
+    let worst = standstills.and_then(|all| all.iter().max_by_key(|one| (!one.went_on, one.lasted_ns())));
+    let amount = worst.map_or(0, Standstill::lasted_ns);
+    let length = Duration::from_nanos(amount);
+    let measured = standstills.map(|_| match worst {
+        None => "0s".to_owned(),
+        Some(Standstill { client, went_on: true, .. }) => format!("{length:.1?} (client {client})"),
+        Some(Standstill { client, .. }) => format!("unbounded (client {client} had not resumed after {length:.1?})"),
+    });
+    let is_within = measured.clone().is_some_and(|text| Measured { amount, text }.keeps_to(comparison, limit));
+    let held = is_within && worst.is_none_or(|worst| worst.went_on);
+    Some(ThresholdResult { name: STANDSTILL_MAX.to_owned(), limit: text, measured, held })
+}
+
+/// What a run measured, as limits are held against it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Measured {
+    /// Nanoseconds, bytes or messages. What did not recover took longer than any limit.
+    pub amount: u64,
+    /// With the queue or node that it was measured at, if it is that of one.
+    pub text: String,
+}
+
+impl Measured {
+    pub fn keeps_to(&self, comparison: Comparison, limit: Limit) -> bool {
+        match limit {
+            Limit::Time(limit) => comparison.holds(u128::from(self.amount), limit.as_nanos()),
+            Limit::Bytes(limit) | Limit::Messages(limit) => comparison.holds(self.amount, limit),
+            Limit::PerSecond(limit) => comparison.holds(self.amount as f64, limit),
+        }
+    }
+}
+
+/// What a run measured of a metric that its record has; `None` if there was nothing to measure.
+pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
+    let (latency, growth) = (&record.latency, record.growth.as_ref());
+    let told = |amount: u64, text: String| Some(Measured { amount, text });
+    match metric {
+        Metric::DiskMax => {
+            let Growth { disk_max_bytes: bytes, disk_max_node: node, .. } = growth?;
+            return told(*bytes, format!("{} (node {node})", size(*bytes)));
+        }
+        Metric::MemoryMax => {
+            let growth = growth?;
+            let bytes = growth.memory_max_bytes?;
+            return told(bytes, format!("{} (node {})", size(bytes), growth.memory_max_node));
+        }
+        Metric::QueueDepthMax => {
+            let Growth { queue_depth_max: depth, queue_depth_max_queue: queue, .. } = growth?;
+            let messages = if *depth == 1 { "message" } else { "messages" };
+            return told(*depth, format!("{} {messages} (queue {queue})", grouped(*depth)));
+        }
+        _ => {}
+    }
+    if metric == Metric::UnavailableMax
+        && let Some(length) = latency.unended_ns
+    {
+        let queue = latency.unended_queue.as_deref().unwrap_or("?");
+        let length = Duration::from_nanos(length);
+        return told(
+            u64::MAX,
+            format!("unknown, as there had been no service for {length:.1?} when the load ended (queue {queue})"),
+        );
+    }
+    let nanos = time(metric, latency)?;
+    let length = Duration::from_nanos(nanos);
+    let queue = match metric {
+        Metric::UnavailableMax => latency.unavailable_max_queue.as_ref(),
+        Metric::RecoveryMax => latency.recovery_max_queue.as_ref(),
+        _ => None,
+    };
+    let queue = queue.map(|queue| format!(" (queue {queue})")).unwrap_or_default();
+    if metric == Metric::RecoveryMax && latency.not_recovered {
+        told(u64::MAX, format!("not recovered when the load ended, after {length:.1?}{queue}"))
+    } else {
+        told(nanos, format!("{length:.1?}{queue}"))
+    }
+}
+
+/// A metric of time, in nanoseconds; `None` if there was nothing to measure.
+pub fn time(metric: Metric, latency: &Latency) -> Option<u64> {
+    let quantile = |of: Option<Quantiles>, quantile: Quantile| {
+        of.map(|of| match quantile {
+            Quantile::P50 => of.p50_ns,
+            Quantile::P90 => of.p90_ns,
+            Quantile::P99 => of.p99_ns,
+            Quantile::Max => of.max_ns,
+        })
+    };
+    match metric {
+        Metric::Confirm(of) => quantile(latency.confirm, of),
+        Metric::EndToEnd(of) => quantile(latency.end_to_end, of),
+        Metric::UnavailableMax => latency.confirm.map(|_| latency.unavailable_max_ns),
+        Metric::RecoveryMax => latency.confirm.filter(|_| latency.recovery_measured).map(|_| latency.recovery_max_ns),
+        Metric::ThroughputMin | Metric::DiskMax | Metric::MemoryMax | Metric::QueueDepthMax => None,
+    }
+}
+
+/// The invariants to judge: all of them. Which are required is the scenario's to say.
+pub fn required(expect: &Expect, name: &str) -> bool {
+    Invariant::from_name(name)
+        .is_some_and(|invariant| expect.invariants.contains(&invariant) || expect.violated.contains(&invariant))
+}

@@ -1,0 +1,221 @@
+//! The topology of a real broker in a scenario: `[cluster] definitions` names a file as RabbitMQ and Warren export it.
+//!
+//! What the scenario names of it, and all that messages can reach from there, is written into the scenario's text while
+//! its file is read, as tables that anybody could have written. So run folders, reproducers and what a swarm draws need
+//! no second file. Everything that was in the text before stays on its line.
+
+mod broker;
+mod outline;
+mod plan;
+mod source;
+mod tables;
+mod ways;
+
+use std::{
+    collections::BTreeSet,
+    io,
+    ops::Range,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use broker::{Broker, Mentions};
+pub use outline::scenario_for;
+use tables::{Table, Tables};
+use toml::{
+    Spanned,
+    de::{DeTable, DeValue},
+};
+
+use super::{Problem, Problems, text::duration};
+
+const KEY: &str = "definitions";
+/// What the key is called once the file is written out.
+const DONE: &str = "defined-by";
+
+/// The tables in which clients and steps name queues and exchanges.
+const NAMING: [&str; 10] = [
+    "queues",
+    "exchanges",
+    "publishers",
+    "consumers",
+    "getters",
+    "lockers",
+    "subscribers",
+    "admins",
+    "timeline",
+    "swarm",
+];
+
+/// The tables of a scenario's own clients.
+const CLIENTS: [&str; 6] = ["publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
+
+/// What a scenario says that its definitions depend on.
+struct Setting {
+    nodes: u64,
+    /// How long the load lasts.
+    load: Duration,
+}
+
+/// The scenario's text with what it takes from its file of definitions, if it names one. `read` gives the text of a
+/// file.
+///
+/// # Errors
+/// What cannot be read, or be said in a scenario.
+pub fn written_out(
+    path: &str,
+    text: String,
+    read: impl Fn(&Path) -> io::Result<String>,
+) -> Result<String, Vec<Problem>> {
+    // Whatever is wrong with the text itself is told where it is parsed.
+    let Ok(document) = DeTable::parse(&text) else { return Ok(text) };
+    let document = document.get_ref();
+    let cluster = document.get("cluster").and_then(|cluster| cluster.get_ref().as_table());
+    let Some(named) = named_in(document) else { return Ok(text) };
+    let Some(name) = named.get_ref().as_str() else { return Ok(text) };
+    let refused = |label: String, help: Option<&str>| {
+        let mut problems = Problems::new(path, &text);
+        problems.add(&named.span(), format!("nothing can be taken from `{name}`"), label, help.map(str::to_owned));
+        problems.into_sorted()
+    };
+    let file: PathBuf = Path::new(path).parent().unwrap_or(Path::new("")).join(name);
+    let json =
+        read(&file).map_err(|error| refused(error.to_string(), Some("the path begins at the scenario's folder")))?;
+    let vhost = cluster.and_then(|cluster| cluster.get("vhost")).and_then(|vhost| vhost.get_ref().as_str());
+    let mentions = mentions(document);
+    let setting = Setting {
+        nodes: cluster.and_then(|it| it.get("nodes")?.get_ref().as_integer()?.as_str().parse().ok()).unwrap_or(3),
+        load: document
+            .get("run")
+            .and_then(|run| duration(run.get_ref().as_table()?.get("duration")?.get_ref().as_str()?).ok())
+            .unwrap_or_default(),
+    };
+    // An application gets the whole file, so a scenario without clients need not be able to express it.
+    let for_application = !CLIENTS.iter().any(|table| document.contains_key(*table));
+    let tables = match Broker::read(&json, vhost, &mentions) {
+        Ok(broker) => match broker.tables(&mentions, &setting) {
+            tables if for_application && !tables.problems.is_empty() => broker.queue_names(&mentions),
+            tables => tables,
+        },
+        Err(_) if for_application && source::has_only_settings(&json) => Tables::default(),
+        Err((label, help)) => return Err(refused(label, help)),
+    };
+    if !tables.problems.is_empty() {
+        let mut problems = Problems::new(path, &text);
+        for (message, label) in &tables.problems {
+            let help =
+                "leave it out of what the scenario uses, or write the queue or exchange into the scenario yourself";
+            problems.add(&named.span(), message.as_str(), label.as_str(), Some(help.to_owned()));
+        }
+        return Err(problems.into_sorted());
+    }
+    let Tables { queues, exchanges, .. } = tables;
+    let mut changes: Vec<(Range<usize>, String)> = Vec::new();
+    if let Some(at) = text[..named.span().start].rfind(KEY) {
+        changes.push((at..at + KEY.len(), DONE.to_owned()));
+    }
+    let mut end = format!("\n# From {}:\n", name.replace(char::is_control, " "));
+    for (list, tables) in [("queues", queues), ("exchanges", exchanges)] {
+        match document.get(list).and_then(|value| inline(&text, value)) {
+            Some((at, separator)) => {
+                let items: Vec<String> = tables.iter().map(Table::inline).collect();
+                let separator = if items.is_empty() { "" } else { separator };
+                changes.push((at..at, format!("{separator}{}", items.join(", "))));
+            }
+            None => tables.iter().for_each(|table| table.write(list, &mut end)),
+        }
+    }
+    changes.push((text.len()..text.len(), end));
+    // From the end on, so that places stay what they are.
+    changes.sort_by_key(|(place, _)| place.start);
+    let mut text = text;
+    for (place, new) in changes.into_iter().rev() {
+        text.replace_range(place, &new);
+    }
+    Ok(text)
+}
+
+/// Reads a scenario with what it takes from its file of definitions. What is wrong with that part is told at the line
+/// that names the file, since nobody sees the tables that were made of it.
+///
+/// # Errors
+/// As those of [`written_out`] and `parse`.
+pub fn parse_written_out<T>(
+    path: &str,
+    text: String,
+    read: impl Fn(&Path) -> io::Result<String>,
+    parse: impl Fn(&str, &str) -> Result<T, Vec<Problem>>,
+) -> Result<T, Vec<Problem>> {
+    let written = written_out(path, text.clone(), read)?;
+    parse(path, &written).map_err(|problems| {
+        let Some(named) = DeTable::parse(&text).ok().and_then(|it| Some(named_in(it.get_ref())?.span())) else {
+            return problems;
+        };
+        let own_lines = text.lines().count();
+        let (mut own, taken): (Vec<_>, Vec<_>) = problems.into_iter().partition(|problem| problem.line() <= own_lines);
+        let mut told = Problems::new(path, &text);
+        for problem in taken {
+            let line = written.lines().nth(problem.line() - 1).unwrap_or_default();
+            told.add(&named, &problem.message, format!("{}: it says `{line}`", problem.label()), problem.help);
+        }
+        own.extend(told.into_sorted());
+        own
+    })
+}
+
+/// The file of definitions that a scenario names.
+fn named_in<'a, 'b>(document: &'a DeTable<'b>) -> Option<&'a Spanned<DeValue<'b>>> {
+    document.get("cluster")?.get_ref().as_table()?.get(KEY)
+}
+
+/// Where a list of tables between brackets takes another one, and what must stand before that.
+fn inline(text: &str, value: &Spanned<DeValue<'_>>) -> Option<(usize, &'static str)> {
+    let items = value.get_ref().as_array()?;
+    let written = &text[value.span()];
+    if !written.starts_with('[') || written.starts_with("[[") || !written.ends_with(']') {
+        return None;
+    }
+    let last = items.last().map(|last| last.span().end - value.span().start);
+    let has_comma = last.is_none_or(|last| {
+        let rest = written[last..].lines().map(|line| line.split('#').next().unwrap_or_default());
+        rest.collect::<String>().contains(',')
+    });
+    Some((value.span().end - 1, if has_comma { "" } else { ", " }))
+}
+
+/// The keys under which exchanges are named.
+const OF_EXCHANGES: [&str; 3] = ["exchange", "alternate", "dead-letter-exchange"];
+
+/// Every text in the tables that name queues and exchanges, and what the scenario defines itself.
+fn mentions(document: &DeTable<'_>) -> Mentions {
+    let (queues, exchanges) = (names(document, "queues"), names(document, "exchanges"));
+    let mut mentions = Mentions { queues, exchanges, ..Mentions::default() };
+    let naming = NAMING.iter().filter_map(|name| Some((*name, document.get(*name)?.get_ref())));
+    let mut left: Vec<(&str, &DeValue<'_>)> = naming.collect();
+    while let Some((key, value)) = left.pop() {
+        match value {
+            DeValue::String(text) if OF_EXCHANGES.contains(&key) => {
+                _ = mentions.of_exchanges.insert(text.to_string());
+            }
+            // That of a client, or what the scenario defines.
+            DeValue::String(_) if key == "name" => {}
+            DeValue::String(text) => drop(mentions.texts.insert(text.to_string())),
+            DeValue::Array(items) => left.extend(items.iter().map(|item| (key, item.get_ref()))),
+            DeValue::Table(table) => {
+                left.extend(table.iter().map(|(key, value)| (key.get_ref().as_ref(), value.get_ref())));
+            }
+            _ => {}
+        }
+    }
+    mentions
+}
+
+/// What a list of the scenario already has.
+fn names(document: &DeTable<'_>, list: &str) -> BTreeSet<String> {
+    let items = document.get(list).and_then(|list| list.get_ref().as_array());
+    let names = items.into_iter().flat_map(|items| items.iter());
+    names.filter_map(|item| Some(item.get_ref().as_table()?.get("name")?.get_ref().as_str()?.to_owned())).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,244 @@
+//! A broker's definitions (JSON): one virtual host of them, with what its policies say.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use fancy_regex::Regex;
+use serde_json::{Map, Value as Json};
+
+use super::{
+    Setting,
+    plan::Plan,
+    source::cluster_export,
+    tables::{Table, Tables},
+};
+
+/// The virtual host that every broker begins with.
+const ROOT: &str = "/";
+
+/// What the lists have that belongs to a virtual host.
+const LISTS: [&str; 4] = ["queues", "exchanges", "bindings", "policies"];
+
+const DELIVERY_LIMIT: &str = "x-delivery-limit";
+
+/// What a policy can say of a queue in the place of its declaration, as far as scenarios can.
+const RULES: [&str; 7] = [
+    "x-message-ttl",
+    "x-max-length",
+    "x-max-length-bytes",
+    "x-overflow",
+    DELIVERY_LIMIT,
+    "x-dead-letter-exchange",
+    "x-dead-letter-routing-key",
+];
+
+/// Why nothing can be taken from a file, and what to do.
+pub(crate) type Refused = (String, Option<&'static str>);
+pub(super) type Arguments = Map<String, Json>;
+
+/// What a scenario says of queues and exchanges.
+#[derive(Default)]
+pub(super) struct Mentions {
+    pub(super) texts: BTreeSet<String>,
+    /// Where it names exchanges.
+    pub(super) of_exchanges: BTreeSet<String>,
+    /// Those that it defines itself.
+    pub(super) queues: BTreeSet<String>,
+    pub(super) exchanges: BTreeSet<String>,
+}
+
+impl Mentions {
+    fn is_empty(&self) -> bool {
+        self.texts.is_empty() && self.of_exchanges.is_empty()
+    }
+
+    /// A queue by its name, or as `leader:NAME`.
+    pub(super) fn has_queue(&self, name: &str) -> bool {
+        let target = |text: &String| text.strip_suffix(name).is_some_and(|rest| rest.ends_with(':'));
+        self.texts.contains(name) || self.texts.iter().any(target)
+    }
+
+    /// How many of a virtual host's queues and exchanges the scenario names.
+    fn count(&self, names: &BTreeSet<(bool, &str)>) -> usize {
+        let has = |(is_queue, name): &&(bool, &str)| match is_queue {
+            true => self.has_queue(name),
+            false => self.of_exchanges.contains(*name),
+        };
+        names.iter().filter(has).count()
+    }
+}
+
+/// One virtual host.
+pub(super) struct Broker {
+    pub(super) vhost: String,
+    /// The others that have queues or exchanges.
+    pub(super) other_vhosts: Vec<String>,
+    pub(super) queues: BTreeMap<String, Json>,
+    pub(super) exchanges: BTreeMap<String, Json>,
+    /// By the exchange that they are of.
+    pub(super) bindings: BTreeMap<String, Vec<Json>>,
+    policies: Vec<Policy>,
+    /// Those that an operator lays down beside them.
+    operators: Vec<Policy>,
+}
+
+struct Policy {
+    pattern: Regex,
+    applies_to: String,
+    priority: i64,
+    definition: Vec<(String, Json)>,
+}
+
+impl Policy {
+    /// `None`: it counts for nothing.
+    fn read(item: &Json) -> Option<Self> {
+        Some(Self {
+            pattern: warren_types::compile_pattern(item["pattern"].as_str()?).ok()?,
+            applies_to: item["apply-to"].as_str().filter(|to| !to.is_empty()).unwrap_or("all").to_owned(),
+            priority: item["priority"].as_i64().unwrap_or(0),
+            definition: entries(&item["definition"]),
+        })
+    }
+
+    fn counts(&self, name: &str, kinds: &[&str]) -> bool {
+        let applies = self.applies_to == "all" || kinds.contains(&self.applies_to.as_str());
+        applies && self.pattern.is_match(name).unwrap_or(false)
+    }
+}
+
+impl Broker {
+    /// Without a `vhost`, that is the one of which the scenario mentions most.
+    ///
+    /// # Errors
+    /// If the text has no definitions, or it is not clear of which virtual host they are to be; with help.
+    pub(super) fn read(text: &str, vhost: Option<&str>, mentions: &Mentions) -> Result<Self, Refused> {
+        let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|why| (why, None))?;
+        let list = |name: &str| json[name].as_array().map(Vec::as_slice).unwrap_or_default();
+        if LISTS.iter().all(|name| list(name).is_empty()) {
+            let help = "export them with `rabbitmqctl export_definitions FILE`, or in the console";
+            return Err(("there are no queues and exchanges in it".to_owned(), Some(help)));
+        }
+        let mut vhosts: BTreeMap<&str, BTreeSet<(bool, &str)>> = BTreeMap::new();
+        for name in ["queues", "exchanges"] {
+            for item in list(name) {
+                let names = vhosts.entry(vhost_of(item)).or_default();
+                names.insert((name == "queues", item["name"].as_str().unwrap_or_default()));
+            }
+        }
+        // Who mentions nothing wants the one where most is.
+        let count = |names| if mentions.is_empty() { BTreeSet::len(names) } else { mentions.count(names) };
+        let most = vhosts.values().map(count).max().unwrap_or(0);
+        let mut likely = vhosts.iter().filter(|(_, names)| count(names) == most).map(|(vhost, _)| *vhost);
+        let vhost = match vhost {
+            Some(wanted) => vhosts.contains_key(wanted).then_some(wanted),
+            None if likely.clone().any(|vhost| vhost == ROOT) => Some(ROOT),
+            None => likely.next().filter(|_| likely.next().is_none()),
+        };
+        let Some(vhost) = vhost else {
+            let known: Vec<&str> = vhosts.keys().copied().collect();
+            let label = format!("it has queues and exchanges in the virtual hosts {}", known.join(", "));
+            return Err((label, Some("write `vhost` with one of them under `[cluster]`")));
+        };
+        let mine = |name: &str| list(name).iter().filter(|item| vhost_of(item) == vhost).cloned();
+        let by_name = |name: &str| {
+            let named = mine(name).filter_map(|item| Some((item["name"].as_str()?.to_owned(), item)));
+            named.collect::<BTreeMap<String, Json>>()
+        };
+        let mut bindings: BTreeMap<String, Vec<Json>> = BTreeMap::new();
+        for binding in mine("bindings") {
+            bindings.entry(binding["source"].as_str().unwrap_or_default().to_owned()).or_default().push(binding);
+        }
+        let operators = mine("parameters").filter(|item| item["component"] == "operator_policy");
+        Ok(Self {
+            vhost: vhost.to_owned(),
+            other_vhosts: vhosts.keys().filter(|other| **other != vhost).map(|other| (*other).to_owned()).collect(),
+            queues: by_name("queues"),
+            exchanges: by_name("exchanges"),
+            bindings,
+            policies: mine("policies").filter_map(|item| Policy::read(&item)).collect(),
+            operators: operators.filter_map(|item| Policy::read(&item["value"])).collect(),
+        })
+    }
+
+    /// What the scenario mentions, and what messages can reach from there. If it mentions nothing, that is all.
+    pub(super) fn tables(&self, mentions: &Mentions, setting: &Setting) -> Tables {
+        let plan = Plan::new(self, mentions, setting);
+        let mut queues: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
+        let mut exchanges: Vec<&String> = mentions.of_exchanges.iter().collect();
+        if queues.is_empty() && exchanges.is_empty() {
+            (queues, exchanges) = (self.queues.keys().collect(), self.exchanges.keys().collect());
+        }
+        plan.finish(&queues, &exchanges)
+    }
+
+    /// Tables with only a name, for the queues that the scenario mentions, or else for all queues.
+    pub(super) fn queue_names(&self, mentions: &Mentions) -> Tables {
+        let mut names: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
+        if names.is_empty() {
+            names.extend(self.queues.keys());
+        }
+        names.retain(|name| !mentions.queues.contains(*name));
+        Tables { queues: names.into_iter().map(|name| Table::named(name)).collect(), ..Tables::default() }
+    }
+
+    /// The arguments of a queue with what the policies say that count for it, and whether only those say what becomes
+    /// of messages.
+    pub(super) fn of_queue(&self, item: &Json) -> (Arguments, bool) {
+        let is_quorum = kind_of(item) == Some("quorum");
+        let mut arguments =
+            self.arguments(item, &["queues", if is_quorum { "quorum_queues" } else { "classic_queues" }]);
+        // In RabbitMQ only quorum queues have one, whatever policies say.
+        if !is_quorum && item["arguments"].get(DELIVERY_LIMIT).is_none() {
+            arguments.remove(DELIVERY_LIMIT);
+        }
+        let has = |arguments: &Arguments| RULES.iter().any(|rule| arguments.contains_key(*rule));
+        let declared = item["arguments"].as_object().is_some_and(has);
+        let ruled = has(&arguments);
+        (arguments, ruled && !declared)
+    }
+
+    pub(super) fn of_exchange(&self, item: &Json) -> Arguments {
+        self.arguments(item, &["exchanges"])
+    }
+
+    /// What was declared, and what the policies say that count for these `kinds`.
+    fn arguments(&self, item: &Json, kinds: &[&str]) -> Arguments {
+        let mut arguments = item["arguments"].as_object().cloned().unwrap_or_default();
+        let name = item["name"].as_str().unwrap_or_default();
+        for policies in [&self.policies, &self.operators] {
+            let policy =
+                policies.iter().filter(|policy| policy.counts(name, kinds)).max_by_key(|policy| policy.priority);
+            for (key, value) in policy.into_iter().flat_map(|policy| &policy.definition) {
+                let key = if key == "alternate-exchange" { key.clone() } else { format!("x-{key}") };
+                let known = arguments.get(&key);
+                // Of two limits the lower one counts; else what was declared.
+                let counts = match (known.and_then(Json::as_u64), value.as_u64()) {
+                    (Some(declared), Some(said)) => said < declared,
+                    _ => known.is_none(),
+                };
+                if counts {
+                    arguments.insert(key, value.clone());
+                }
+            }
+        }
+        arguments
+    }
+}
+
+fn vhost_of(item: &Json) -> &str {
+    item["vhost"].as_str().unwrap_or(ROOT)
+}
+
+/// A queue's type, as far as it was said.
+pub(super) fn kind_of(item: &Json) -> Option<&str> {
+    item["type"].as_str().or(item["arguments"]["x-queue-type"].as_str())
+}
+
+/// What a policy says; some versions write it as pairs.
+fn entries(definition: &Json) -> Vec<(String, Json)> {
+    let pair = |pair: &Json| Some((pair[0].as_str()?.to_owned(), pair[1].clone()));
+    match definition {
+        Json::Object(fields) => fields.iter().map(|(key, value)| (key.clone(), value.clone())).collect(),
+        Json::Array(pairs) => pairs.iter().filter_map(pair).collect(),
+        _ => Vec::new(),
+    }
+}

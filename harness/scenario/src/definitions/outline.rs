@@ -1,0 +1,167 @@
+//! A scenario to begin with, for the queues and exchanges that somebody has: `ferret new --definitions`.
+
+use std::{collections::BTreeSet, fmt::Write, path::Path};
+
+use super::{
+    broker::{Broker, Mentions, Refused},
+    ways::Entry,
+    written_out,
+};
+use crate::{
+    NAME_BYTES_MAX, Problem, Scenario,
+    write::{quoted, table},
+};
+
+/// So many queues are used; more make runs slow, and the file long.
+const QUEUES_MAX: usize = 12;
+/// So many are tried.
+const TRIED_MAX: usize = 100;
+
+const RUN: &str = r#"
+[run]
+duration = "20s"                  # virtual time: then the load stops, faults heal, queues drain, and all is judged
+"#;
+
+const TIMELINE: &str = r#"
+[timeline]                        # what goes wrong; `ferret faults` lists all that can
+steps = [
+  { at = "4s", kill = { node = "any" }, for = "2s" },
+  { at = "10s", partition = { isolate = "any" }, for = "3s" },
+]
+"#;
+
+/// What is known of the scenario.
+struct Outline<'a> {
+    name: &'a str,
+    /// Where its definitions are, from its own folder.
+    file: &'a str,
+    vhost: Option<&'a str>,
+    broker: &'a Broker,
+    /// See [`Broker::letter_queues`].
+    letters: BTreeSet<&'a str>,
+}
+
+/// A scenario to begin with.
+#[derive(Debug)]
+pub struct Sketch {
+    pub text: String,
+    /// What whoever has those definitions wants to know of them. They stand in the text, too.
+    pub notes: Vec<String>,
+}
+
+/// The scenario `name`, for the definitions `json` in `file`.
+///
+/// # Errors
+/// If there is no queue in them that a scenario can have; with help.
+pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> Result<Sketch, Refused> {
+    let broker = Broker::read(json, vhost, &Mentions::default())?;
+    let outline = Outline { name, file, vhost, broker: &broker, letters: broker.letter_queues() };
+    let candidates: Vec<&str> = broker.queues.keys().take(TRIED_MAX).map(String::as_str).collect();
+    let (mut candidates, mut used, mut left_out) = (candidates.as_slice(), Vec::new(), Vec::new());
+    while used.len() < QUEUES_MAX && !candidates.is_empty() {
+        let (next, others) = candidates.split_at((QUEUES_MAX - used.len()).min(candidates.len()));
+        outline.sort_out(next, json, &mut used, &mut left_out);
+        candidates = others;
+    }
+    let why = |(queue, problems): &(&str, Vec<Problem>)| {
+        let why = problems.first().map(|problem| format!("{} ({})", problem.message, problem.label()));
+        format!("`{}` is left out: {}", queue.replace(char::is_control, " "), why.unwrap_or_default())
+    };
+    if used.is_empty() {
+        let why = left_out.first().map_or_else(|| "there are no queues in it".to_owned(), why);
+        return Err((why, Some("write a scenario with queues of its own: `ferret new NAME`")));
+    }
+    let mut notes: Vec<String> = left_out.iter().map(why).collect();
+    if !broker.other_vhosts.is_empty() && vhost.is_none() {
+        let others = broker.other_vhosts.join(", ");
+        notes.push(format!("this is the virtual host {}; --vhost takes another one: {others}", broker.vhost));
+    }
+    notes.extend(broker.queues.keys().filter_map(|queue| {
+        let lost = broker.lost_letters(queue)?;
+        Some(format!("what `{queue}` gives up is lost: {lost}"))
+    }));
+    let more = broker.queues.len() - used.len() - left_out.len();
+    if more > 0 {
+        notes.push(format!("there are {more} more queues: add clients for those that matter to you"));
+    }
+    let notes: Vec<String> = notes.into_iter().map(|note| note.replace(char::is_control, " ")).collect();
+    let mut text = format!("# The queues and exchanges of {}, under faults.\n", file.replace(char::is_control, " "));
+    for note in &notes {
+        let _ = writeln!(text, "# Note: {note}.");
+    }
+    Ok(Sketch { text: text + &outline.text(&used), notes })
+}
+
+impl Outline<'_> {
+    /// Finds the queues that a scenario can have: all together if possible, since what they lead to may be long, and in
+    /// halves if not.
+    fn sort_out<'q>(
+        &self,
+        queues: &[&'q str],
+        json: &str,
+        used: &mut Vec<&'q str>,
+        left_out: &mut Vec<(&'q str, Vec<Problem>)>,
+    ) {
+        let text = written_out("", self.text(queues), |_: &Path| Ok(json.to_owned()));
+        match (text.and_then(|text| Scenario::parse("", &text)), queues) {
+            (Ok(_), _) => used.extend(queues),
+            (Err(problems), [queue]) => left_out.push((queue, problems)),
+            (Err(_), _) => {
+                let (one, other) = queues.split_at(queues.len() / 2);
+                self.sort_out(one, json, used, left_out);
+                self.sort_out(other, json, used, left_out);
+            }
+        }
+    }
+
+    /// A scenario that uses these queues.
+    fn text(&self, queues: &[&str]) -> String {
+        let Self { name, file, vhost, broker, letters } = self;
+        let mut text = format!("\nversion = 1\nname = {}\n{RUN}\n[cluster]\nnodes = 3\n", quoted(name));
+        let _ = writeln!(text, "definitions = {}", quoted(file));
+        if let Some(vhost) = vhost.or((!broker.other_vhosts.is_empty()).then_some(&broker.vhost)) {
+            let _ = writeln!(text, "vhost = {}", quoted(vhost));
+        }
+        let mut names = BTreeSet::new();
+        let mut client = |kind: &str, queue: &str| {
+            let plain: String = queue.chars().map(|it| if it.is_ascii_alphanumeric() { it } else { '-' }).collect();
+            let wanted = format!("{kind}-{}", &plain[..plain.len().min(NAME_BYTES_MAX / 2)]);
+            let mut number = 1;
+            let mut name = wanted.clone();
+            while !names.insert(name.clone()) {
+                number += 1;
+                name = format!("{wanted}-{number}");
+            }
+            format!("name = {}\nqueue = {}", quoted(&name), quoted(queue))
+        };
+        // Failed messages come by themselves, but for the only queue.
+        let published = |queue: &&&str| queues.len() == 1 || !letters.contains(**queue);
+        for queue in queues.iter().filter(published) {
+            let _ = writeln!(text, "\n[[publishers]]\n{}", client("to", queue));
+            if let Some(Entry { exchange, key, headers }) = broker.way_to(queue) {
+                let _ = writeln!(text, "exchange = {}", quoted(exchange));
+                if let Some(key) = key {
+                    let _ = writeln!(text, "key = {}", quoted(&key));
+                }
+                if !headers.is_empty() {
+                    let _ = writeln!(text, "headers = {}", table(&headers));
+                }
+            }
+            text.push_str("rate = 20\n");
+            if broker.has(queue, "x-max-priority") {
+                let _ = writeln!(text, "\n[[publishers]]\n{}\npriority = 1\nrate = 5", client("urgent", queue));
+            }
+        }
+        for queue in queues.iter().filter(|queue| !broker.is_waiting_room(queue)) {
+            let _ = writeln!(text, "\n[[consumers]]\n{}", client("from", queue));
+            if broker.has(queue, "x-single-active-consumer") {
+                text.push_str("count = 2\n");
+            }
+            // Or nothing would fail, and no dead letter be on its way.
+            if broker.has(queue, "x-dead-letter-exchange") {
+                text.push_str("reject = 0.05\n");
+            }
+        }
+        text + TIMELINE
+    }
+}

@@ -1,0 +1,112 @@
+//! Where messages go in somebody's definitions: into a queue, and from there, if it gives them up.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{broker::Broker, plan::text};
+use crate::topology::own_kind;
+
+/// Through which exchange messages get to a queue, and what takes them there.
+pub(super) struct Entry<'a> {
+    pub(super) exchange: &'a str,
+    pub(super) key: Option<String>,
+    pub(super) headers: BTreeMap<String, String>,
+}
+
+impl Broker {
+    /// An exchange that clients can publish to, and what takes a message from there to the queue.
+    pub(super) fn way_to(&self, queue: &str) -> Option<Entry<'_>> {
+        let is_open = |exchange: &str| self.exchanges.get(exchange).is_some_and(|it| it["internal"] != true);
+        let all = self.bindings.iter().filter(|(exchange, _)| is_open(exchange));
+        let mut all = all.flat_map(|(exchange, bindings)| bindings.iter().map(move |binding| (exchange, binding)));
+        let (exchange, binding) =
+            all.find(|(_, binding)| binding["destination_type"] != "exchange" && binding["destination"] == queue)?;
+        let key = binding["routing_key"].as_str().unwrap_or_default();
+        let item = &self.exchanges[exchange];
+        let is_delayed = item["type"] == "x-delayed-message";
+        let kind = if is_delayed { &item["arguments"]["x-delayed-type"] } else { &item["type"] };
+        let way = |key, headers| Some(Entry { exchange, key, headers });
+        match kind.as_str() {
+            // Any word will do where the pattern asks for none.
+            Some("topic") => {
+                let words = key.split('.').map(|word| if matches!(word, "*" | "#") { "any" } else { word });
+                way(Some(words.collect::<Vec<_>>().join(".")), BTreeMap::new())
+            }
+            Some("headers") => {
+                let wanted = binding["arguments"].as_object().into_iter().flatten();
+                let wanted = wanted.filter(|(name, _)| *name != "x-match");
+                way(None, wanted.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))).collect())
+            }
+            Some("fanout") => way(None, BTreeMap::new()),
+            _ => way(Some(key.to_owned()), BTreeMap::new()),
+        }
+    }
+
+    /// Why nobody gets what the queue gives up, although it says where to; `None` if somebody may.
+    pub(super) fn lost_letters(&self, queue: &str) -> Option<String> {
+        let (arguments, _) = self.of_queue(self.queues.get(queue)?);
+        let exchange = text(&arguments, "x-dead-letter-exchange")?;
+        let key = text(&arguments, "x-dead-letter-routing-key");
+        if exchange.is_empty() {
+            let to = key.filter(|to| !self.queues.contains_key(*to))?;
+            return Some(format!("there is no queue `{to}`"));
+        }
+        let bindings = self.bindings.get(exchange).map(Vec::as_slice).unwrap_or_default();
+        let Some(item) = self.exchanges.get(exchange) else {
+            let is_own = own_kind(exchange).is_some();
+            return (!is_own || bindings.is_empty()).then(|| format!("there is no exchange `{exchange}` with a queue"));
+        };
+        if self.of_exchange(item).contains_key("alternate-exchange") {
+            return None;
+        }
+        if bindings.is_empty() {
+            return Some(format!("nothing is bound to the exchange `{exchange}`"));
+        }
+        if item["type"] != "direct" {
+            return None;
+        }
+        // Without a key of their own they keep that by which they came; where that is any, nobody can tell.
+        let came = self.bindings.iter().flat_map(|(from, all)| all.iter().map(move |binding| (from, binding)));
+        let came = came.filter(|(_, binding)| binding["destination"] == queue);
+        let keys: Option<Vec<&str>> = match key {
+            Some(key) => Some(vec![key]),
+            None => came
+                .map(|(from, binding)| {
+                    let is_direct = self.exchanges.get(from).is_some_and(|from| from["type"] == "direct");
+                    binding["routing_key"].as_str().filter(|_| is_direct)
+                })
+                .chain([Some(queue)])
+                .collect(),
+        };
+        let keys = keys?;
+        let fits = bindings.iter().any(|it| it["routing_key"].as_str().is_some_and(|key| keys.contains(&key)));
+        (!fits).then(|| format!("nothing is bound to the exchange `{exchange}` with the key {}", keys.join(" or ")))
+    }
+
+    /// Queues that only get what others give up: they wait there, or that is their end.
+    pub(super) fn letter_queues(&self) -> BTreeSet<&str> {
+        let mut found = BTreeSet::new();
+        for item in self.queues.values() {
+            let (arguments, _) = self.of_queue(item);
+            match (text(&arguments, "x-dead-letter-exchange"), text(&arguments, "x-dead-letter-routing-key")) {
+                (Some(""), Some(key)) => found.extend(self.queues.get_key_value(key).map(|(name, _)| name.as_str())),
+                (Some(exchange), _) => {
+                    let bindings = self.bindings.get(exchange).into_iter().flatten();
+                    found.extend(bindings.filter_map(|binding| binding["destination"].as_str()));
+                }
+                _ => {}
+            }
+        }
+        found.retain(|queue| self.is_waiting_room(queue) || !self.has(queue, "x-dead-letter-exchange"));
+        found
+    }
+
+    /// Whether messages only wait there, until they are given up and sent on.
+    pub(super) fn is_waiting_room(&self, queue: &str) -> bool {
+        self.has(queue, "x-message-ttl") && self.has(queue, "x-dead-letter-exchange")
+    }
+
+    pub(super) fn has(&self, queue: &str, argument: &str) -> bool {
+        let item = self.queues.get(queue);
+        item.is_some_and(|item| self.of_queue(item).0.contains_key(argument))
+    }
+}

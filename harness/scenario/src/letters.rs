@@ -1,0 +1,180 @@
+//! Where the dead letters of a queue go: straight to another one, or through an exchange.
+//!
+//! Through an exchange, that depends on the keys and headers that messages have when their queue gives them up. If all
+//! of them lead to one other queue, checkers can follow each message there; else they know where it may be.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_history::{QueueId, QueueRules};
+
+use super::{
+    Scenario,
+    check::Checker,
+    file::QueueTable,
+    values::{At, Field},
+};
+
+/// The key and the headers of a message.
+type Sent = (String, BTreeMap<String, String>);
+
+impl Checker<'_> {
+    /// Fills in to which queues the dead letters of each one go. With `as_defined` they may also get lost, as they do
+    /// on the broker that the definitions are from.
+    pub(super) fn letters(&mut self, tables: &[At<QueueTable>], scenario: &mut Scenario, as_defined: bool) {
+        let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let mut exchanges = vec![None; scenario.queues.len()];
+        for (index, At { value: table, .. }) in tables.iter().enumerate() {
+            if table.dead_letters.0.is_some() {
+                let to = QueueId(self.queue(&table.dead_letters, &names) as u32);
+                scenario.queues[index].rules.dead_letters = Some(to);
+            }
+            exchanges[index] = self.exchange_named(&table.dead_letter_exchange, &scenario.exchanges);
+            if let (Field(Some(at)), Some(_)) = (&table.dead_letter_exchange, &table.dead_letters.0) {
+                let help = "leave one of them out".to_owned();
+                let message = "dead letters go to a queue or to an exchange";
+                self.problems.add(&at.span, message, "`dead-letters` names a queue", Some(help));
+            }
+            if let (Field(Some(at)), None) = (&table.dead_letter_key, &table.dead_letter_exchange.0) {
+                let help = "add `dead-letter-exchange` with the name of one of the `[[exchanges]]`".to_owned();
+                self.problems.add(&at.span, "no exchange looks at this key", "dead letters go to none", Some(help));
+            }
+        }
+        let arriving = scenario.arriving(&exchanges);
+        for (queue, exchange) in
+            exchanges.iter().enumerate().filter_map(|(queue, exchange)| Some((queue, (*exchange)?)))
+        {
+            let (to, lost) = scenario.reached(queue, exchange, &arriving[queue]);
+            if let (true, false, true, Field(Some(at))) =
+                (to.is_empty(), as_defined, self.needs_clients, &tables[queue].value.dead_letter_exchange)
+            {
+                let label = format!(
+                    "`{}` leads nothing with the key `{}` to a queue",
+                    at.value,
+                    lost.as_deref().unwrap_or_default()
+                );
+                let help = "add a binding there, or `dead-letter-key`".to_owned();
+                let message = format!("what `{}` gives up would be lost", names[queue]);
+                self.problems.add(&at.span, message, label, Some(help));
+            }
+            let rules = &mut scenario.queues[queue].rules;
+            match to.first().filter(|_| to.len() == 1 && lost.is_none()) {
+                Some(only) => rules.dead_letters = Some(*only),
+                None => rules.letters_also = to.into_iter().collect(),
+            }
+        }
+        for (At { value: table, .. }, (index, queue)) in tables.iter().zip(scenario.queues.iter().enumerate()) {
+            let QueueRules { dead_letters, delivery_limit, .. } = &queue.rules;
+            if let Some(at) = table.dead_letters.0.as_ref().filter(|_| *dead_letters == Some(QueueId(index as u32)))
+                && (queue.rules.drop_unseen() || delivery_limit.is_some())
+            {
+                let help = "name another queue".to_owned();
+                let message = "what this queue gives up would go round in circles, so the broker drops it";
+                self.problems.add(&at.span, message, "this is the queue itself", Some(help));
+            }
+        }
+    }
+}
+
+impl Scenario {
+    /// What queues give up and nobody gets, although they say where to: a sentence for each such queue.
+    pub fn lost_letters(&self) -> Vec<String> {
+        let exchanges = self.letter_exchanges();
+        let arriving = if exchanges.iter().any(Option::is_some) { self.arriving(&exchanges) } else { Vec::new() };
+        let ways = arriving.iter().zip(&exchanges).enumerate();
+        let lost = ways.filter_map(|(queue, (arriving, exchange))| {
+            let exchange = (*exchange)?;
+            let key = self.reached(queue, exchange, arriving).1?;
+            let (queue, exchange) = (&self.queues[queue].name, &self.exchanges[exchange].name);
+            Some(format!("what `{queue}` gives up is lost: `{exchange}` leads nothing with the key `{key}` to a queue"))
+        });
+        lost.collect()
+    }
+
+    /// Whether the dead-letter exchange of `queue` routes every dead letter, and only to queues without limits.
+    pub(super) fn fans_out_letters_safely(&self, queue: usize) -> bool {
+        let exchanges = self.letter_exchanges();
+        exchanges[queue].is_some_and(|exchange| {
+            let (to, lost) = self.reached(queue, exchange, &self.arriving(&exchanges)[queue]);
+            lost.is_none() && to.iter().all(|to| !self.queues[to.0 as usize].rules.drop_unseen())
+        })
+    }
+
+    /// The dead-letter exchange of each queue.
+    fn letter_exchanges(&self) -> Vec<Option<usize>> {
+        let named = |name: &String| self.exchanges.iter().position(|exchange| exchange.name == *name);
+        self.queues.iter().map(|queue| queue.rules.letter_exchange.as_ref().and_then(named)).collect()
+    }
+
+    /// Where an exchange takes the dead letters of a queue, and the key of some that it takes nowhere.
+    fn reached(&self, queue: usize, exchange: usize, arriving: &BTreeSet<Sent>) -> (BTreeSet<QueueId>, Option<String>) {
+        let unnamed = BTreeSet::from([(self.queues[queue].name.clone(), BTreeMap::new())]);
+        let (mut to, mut lost) = (BTreeSet::new(), None);
+        for (own, headers) in if arriving.is_empty() { &unnamed } else { arriving } {
+            let key = self.queues[queue].rules.letter_key.as_ref().unwrap_or(own);
+            let taken = self.taken_by(exchange, key, headers);
+            lost = lost.or_else(|| taken.is_empty().then(|| key.clone()));
+            to.extend(taken.into_iter().map(|(queue, _)| queue));
+        }
+        (to, lost)
+    }
+
+    /// The queues that clients publish to.
+    pub(super) fn published_to(&self) -> BTreeSet<usize> {
+        let published = self.arriving_from_clients();
+        (0..self.queues.len()).filter(|queue| !published[*queue].is_empty()).collect()
+    }
+
+    /// What clients send to each queue.
+    fn arriving_from_clients(&self) -> Vec<BTreeSet<Sent>> {
+        let mut arriving = vec![BTreeSet::new(); self.queues.len()];
+        let straight = |queue: usize| (self.queues[queue].name.clone(), BTreeMap::new());
+        for group in &self.publishers {
+            let sent = (self.routing_key(&group.routing, group.queue), group.routing.headers.clone());
+            match group.exchange {
+                None => drop(arriving[group.queue].insert(sent)),
+                Some(exchange) => {
+                    for (queue, _) in self.taken_by(exchange, &sent.0, &sent.1) {
+                        arriving[queue.0 as usize].insert(sent.clone());
+                    }
+                }
+            }
+        }
+        let forwarded = self.consumers.iter().filter_map(|group| group.habits.forward);
+        for to in forwarded.chain(self.lockers.iter().map(|group| group.queue)) {
+            arriving[to].insert(straight(to));
+        }
+        arriving
+    }
+
+    /// What comes to each queue, from clients and from other queues: those that have one of `exchanges` send their dead
+    /// letters there.
+    fn arriving(&self, exchanges: &[Option<usize>]) -> Vec<BTreeSet<Sent>> {
+        let mut arriving = self.arriving_from_clients();
+        let mut left: Vec<usize> = (0..self.queues.len()).collect();
+        while let Some(from) = left.pop() {
+            let QueueRules { dead_letters, letter_key, .. } = &self.queues[from].rules;
+            let mut letters: Vec<(usize, Sent)> = Vec::new();
+            for (own, headers) in &arriving[from] {
+                match (exchanges[from], dead_letters) {
+                    (Some(exchange), _) => {
+                        let key = letter_key.as_ref().unwrap_or(own);
+                        let taken = self.taken_by(exchange, key, headers);
+                        letters.extend(taken.iter().map(|(to, _)| (to.0 as usize, (key.clone(), headers.clone()))));
+                    }
+                    (None, Some(to)) => {
+                        let to = to.0 as usize;
+                        letters.push((to, (self.queues[to].name.clone(), headers.clone())));
+                    }
+                    (None, None) => {}
+                }
+            }
+            for (to, letter) in letters {
+                if arriving[to].insert(letter) {
+                    left.push(to);
+                }
+            }
+        }
+        arriving
+    }
+}

@@ -1,0 +1,89 @@
+//! The scenario file: parse, check, schema, draw from ranges.
+//!
+//! The way of a file: [`shape`] holds it against the JSON schema; [`file`] reads it with serde, its steps as
+//! [`step_table`]s, each of its [`values`] with its place; [`check`] and [`steps`] turn it into a [`Scenario`] or into
+//! [`Problem`]s with their places; [`Scenario::draw`] makes a concrete timeline of it for one seed. A scenario with a
+//! [`swarm`] becomes another one first, with that seed's faults in it.
+
+mod action;
+mod check;
+mod concrete;
+mod definitions;
+mod draw;
+mod expect;
+mod file;
+pub mod findings;
+mod habits;
+mod letters;
+mod lockers;
+mod model;
+mod operator;
+mod repro;
+mod required;
+mod risks;
+mod routes;
+mod rules;
+pub mod shape;
+mod step_table;
+mod steps;
+mod subscribers;
+mod swarm;
+mod target;
+mod text;
+mod topology;
+mod trigger;
+mod trouble;
+mod values;
+mod write;
+
+use std::path::Path;
+
+pub use action::{
+    Action, AdminAction, ChannelEnd, ClientTrouble, DiskError, Partition, Reset, StallWhat, Trouble, Weather,
+};
+pub use check::line_of;
+pub use definitions::{parse_written_out, scenario_for, written_out};
+pub use draw::{DrawnStep, DrawnTarget, resolve};
+pub use expect::{Comparison, Expect, Limit, Metric, Quantile, Sometimes, Threshold};
+pub use ferret_check::Invariant;
+pub use ferret_text::problem::{Problem, is_no_scenario};
+pub(crate) use ferret_text::problem::{Problems, suggestion};
+pub use habits::{Habits, Leave, OnCancel};
+pub use model::{
+    AckMode, Admins, BACKLOG, BOUNDLESS, CONSUMER_TIMEOUT, ClientKind, Cluster, Consumers, DISK_MIN, DiskSpeed,
+    Getters, Lockers, NAME_BYTES_MAX, Net, Placement, Publishers, Queue, QueueKind, Request, Run, SECTOR, SPARES_MAX,
+    Scenario, Seeds, Spread, Step, Take,
+};
+pub use repro::{PANIC, Repro};
+pub use required::skews_clocks;
+pub use routes::{Binding, Exchange, ExchangeKind, Routing, Way, binding_matches};
+pub use subscribers::Subscribers;
+pub use swarm::{Kind as SwarmKind, Swarm};
+pub use target::Target;
+pub use text::{budget, bytes_of, limit};
+pub use trigger::{HAPPENINGS, Happening, Repeat, Tally, Trigger};
+pub use values::{At, Field, Name, names};
+
+/// `5s`, `1.5ms`: a duration as scenario files write it.
+///
+/// # Errors
+/// What is wrong with it, and how to write it.
+pub fn duration(text: &str) -> Result<std::time::Duration, (String, String)> {
+    text::duration(text).map_err(|wrong| (wrong.what, wrong.help))
+}
+
+/// The JSON schema of scenario files.
+pub fn schema() -> schemars::Schema {
+    let mut schema = schemars::schema_for!(file::File);
+    schema.insert("title".to_owned(), "Ferret scenario".into());
+    schema
+}
+
+/// The shortest body that a scenario may ask for, in bytes: any name that a run comes to has room in it.
+pub const BODY_BYTES_MIN: usize = 64;
+
+/// Whether a file's name is that of a policy, `gate.toml` or `NAME.gate.toml`: it may stand among scenarios.
+pub fn is_policy(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name == "gate.toml" || name.ends_with(".gate.toml")
+}

@@ -1,0 +1,125 @@
+//! Which invariants a scenario gives something to check: what `invariants = ["all"]` stands for.
+
+use std::collections::BTreeSet;
+
+use ferret_history::QueueRules;
+
+use super::{AckMode, Action, Invariant, Publishers, Scenario, Take, Trouble};
+
+/// Every invariant whose checker cannot be vacuous in this scenario.
+pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
+    let locks = !scenario.lockers.is_empty();
+    let publishes = locks || !scenario.publishers.is_empty();
+    let confirms = locks || scenario.publishers.iter().any(|publishers| publishers.confirms);
+    let manual = || scenario.consumers.iter().filter(|consumers| consumers.ack == AckMode::Manual);
+    let requeues = publishes && manual().any(|consumers| consumers.requeue > 0.0);
+    let consuming_lockers = scenario.lockers.iter().any(|lockers| lockers.take == Take::Consume);
+    let prefetch = consuming_lockers || publishes && manual().any(|consumers| consumers.prefetch > 0);
+    // A step that may miss need not take anything down; and who lost synced data owes nothing, or never starts again.
+    let takes_down = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
+    let takes_data = |action: &Action<_>| {
+        matches!(action, Action::Wipe { .. })
+            || matches!(action, Action::Trouble { trouble, .. } if trouble.loses_data())
+    };
+    let restarts = scenario.steps.iter().any(|step| !step.may_miss && takes_down(&step.action))
+        && !scenario.steps.iter().any(|step| takes_data(&step.action));
+    let replicas = scenario.cluster.nodes > 1;
+    // What only gets dead letters may get none.
+    let used = scenario.published_to();
+    let rules = |holds: &dyn Fn(&QueueRules) -> bool| used.iter().any(|queue| holds(&scenario.queues[*queue].rules));
+    let ordered = |group: &Publishers| group.delay.is_none() && scenario.queues[group.queue].rules.priorities == 0;
+    let rejects = manual().any(|consumers| {
+        scenario.queues[consumers.queue].rules.dead_letters.is_some()
+            && (consumers.reject > 0.0 || consumers.poison > 0.0)
+    });
+    Invariant::ALL
+        .into_iter()
+        .filter(|invariant| match invariant {
+            Invariant::NoConfirmedLoss | Invariant::ConfirmProtocol => confirms,
+            Invariant::NoPhantom
+            | Invariant::NoFreshDuplicate
+            | Invariant::AttemptsBound
+            | Invariant::NoAckResurrection
+            | Invariant::SingleOwner
+            | Invariant::DeliveryCount => publishes,
+            // What a queue may drop unseen tells nothing of its order.
+            Invariant::QueueLinearizable => publishes && rules(&|rules| !rules.drop_unseen()),
+            Invariant::SettleApplied => publishes && manual().next().is_some(),
+            // A lock's one message has no order, and priorities have their own.
+            Invariant::PublisherOrder => scenario.publishers.iter().any(ordered),
+            Invariant::RequeueOrder => requeues,
+            Invariant::Prefetch => prefetch,
+            Invariant::Lock => locks,
+            Invariant::DeadLetter => publishes && rejects,
+            Invariant::Ttl => {
+                let expires = scenario.publishers.iter().any(|group| group.expires.is_some());
+                publishes && !skews_clocks(scenario) && (expires || rules(&|rules| rules.ttl_ms.is_some()))
+            }
+            Invariant::Delay => {
+                !skews_clocks(scenario) && scenario.publishers.iter().any(|group| group.delay.is_some())
+            }
+            Invariant::Priority => publishes && rules(&|rules| rules.priorities > 0),
+            Invariant::SingleActiveConsumer => publishes && rules(&|rules| rules.single_active),
+            Invariant::MaxLength => rules(&|rules| rules.length_max.is_some()),
+            Invariant::ConsumerPriority => scenario.consumers.iter().any(|group| {
+                group.habits.priority != 0
+                    && used.contains(&group.queue)
+                    && !scenario.queues[group.queue].rules.single_active
+            }),
+            // It is judged wherever something is removed, but what the admins ask for may all be refused.
+            Invariant::ChangeApplied => false,
+            Invariant::TemporaryQueue => !scenario.subscribers.is_empty(),
+            Invariant::ReplicaAgreement | Invariant::LogMatching => replicas,
+            Invariant::Durability => restarts,
+            Invariant::OneLeaderPerTerm
+            | Invariant::CommittedStays
+            | Invariant::Quorum
+            | Invariant::Monotonic
+            | Invariant::Liveness => true,
+        })
+        .collect()
+}
+
+/// Whether a step makes clocks wrong, by which queues count the time that messages live.
+pub fn skews_clocks(scenario: &Scenario) -> bool {
+    let skews = |trouble: &Trouble| {
+        matches!(trouble, Trouble::ClockJump { .. } | Trouble::ClockDrift { .. } | Trouble::ClockFreeze { .. })
+    };
+    scenario.steps.iter().any(|step| matches!(&step.action, Action::Trouble { trouble, .. } if skews(trouble)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn required(invariants: &str) -> BTreeSet<Invariant> {
+        required_with("", invariants)
+    }
+
+    fn required_with(timeline: &str, invariants: &str) -> BTreeSet<Invariant> {
+        let text = format!(
+            "version = 1\nname = \"a\"\nrun = {{ duration = \"1s\" }}\ncluster = {{ nodes = 1 }}\n\
+             queues = [{{ name = \"q\" }}]\npublishers = [{{ name = \"p\", queue = \"q\", rate = 1 }}]\n\
+             timeline = {{ steps = [{timeline}] }}\nexpect = {{ invariants = {invariants} }}\n"
+        );
+        Scenario::parse("a.toml", &text).expect("the scenario is valid").expect.invariants
+    }
+
+    #[test]
+    fn a_restart_owes_what_was_promised_unless_the_disk_may_have_lost_it() {
+        let kill = r#"{ at = "100ms", kill = { node = "n1" }, for = "100ms" }"#;
+        let rot = r#"{ at = "50ms", bit-rot = { node = "n1", bits = 3 } }"#;
+        let asks = |timeline: &str| required_with(timeline, r#"["all"]"#).contains(&Invariant::Durability);
+        assert!(asks(kill) && !asks(rot) && !asks(&format!("{rot}, {kill}")));
+        let named = required_with(&format!("{rot}, {kill}"), r#"["all", "durability"]"#);
+        assert!(named.contains(&Invariant::Durability));
+    }
+
+    #[test]
+    fn who_names_an_invariant_beside_all_means_it() {
+        let all = required(r#"["all"]"#);
+        assert!(all.contains(&Invariant::Liveness) && !all.contains(&Invariant::Lock));
+        let named: BTreeSet<Invariant> = &all | &BTreeSet::from([Invariant::Lock]);
+        assert_eq!(required(r#"["all", "lock"]"#), named);
+    }
+}

@@ -1,0 +1,134 @@
+//! Settings of a scenario that lose messages on a correct broker. They are found without a run.
+
+use std::collections::BTreeSet;
+
+use super::{
+    AckMode, QueueKind, Scenario,
+    findings::{ACKS, DROPS, DURABILITY, POISON},
+};
+
+/// One setting that loses messages.
+pub struct Risk {
+    pub finding: &'static str,
+    /// The setting, its consequence and the remedy.
+    pub explanation: String,
+    /// Whether the setting itself is the finding. Otherwise only a run shows whether messages are affected.
+    pub is_certain: bool,
+}
+
+impl Scenario {
+    pub fn risks(&self) -> Vec<Risk> {
+        self.classic_queues().into_iter().chain(self.automatic_acks()).chain(self.discarding_queues()).collect()
+    }
+
+    /// Why a message that `queue` dead-letters may be discarded, with the remedy. `None` if another queue keeps it.
+    pub fn dead_end(&self, queue: usize, is_rejected: bool) -> Option<String> {
+        let mut path = vec![queue];
+        loop {
+            let last = &self.queues[path[path.len() - 1]];
+            let (name, rules) = (&last.name, &last.rules);
+            let Some(next) = rules.dead_letters.map(|next| next.0 as usize) else {
+                return match &rules.letter_exchange {
+                    None => Some(format!("`{name}` has no dead-letter queue. Set `dead-letters` on it")),
+                    Some(_) if self.fans_out_letters_safely(path[path.len() - 1]) => None,
+                    Some(exchange) => Some(format!(
+                        "`{exchange}` does not route every dead letter of `{name}` to a queue that keeps it. Bind such \
+                         a queue"
+                    )),
+                };
+            };
+            if is_rejected && next == queue {
+                return None;
+            }
+            if path.contains(&next) {
+                let names: Vec<&str> = path.iter().chain([&next]).map(|at| self.queues[*at].name.as_str()).collect();
+                return Some(format!(
+                    "The broker drops a message that completes the dead-letter cycle {} without a reject. Send dead \
+                     letters to a queue outside the cycle",
+                    names.join(" -> ")
+                ));
+            }
+            if !self.queues[next].rules.drop_unseen() {
+                return None;
+            }
+            path.push(next);
+        }
+    }
+
+    fn classic_queues(&self) -> Vec<Risk> {
+        // Whether an application uses confirms is only known once it runs.
+        let is_certain = !self.needs_application();
+        let mut confirming = self.clone();
+        confirming.publishers.retain(|group| group.confirms || group.transactions);
+        let queues = if is_certain { confirming.reached_queues() } else { (0..self.queues.len()).collect() };
+        let risk = |queue: usize| {
+            let when = match self.queues[queue].kind {
+                QueueKind::Quorum => return None,
+                QueueKind::Classic => "with the disk of the one node that stores it",
+                QueueKind::Mirrored => "when a network partition heals",
+            };
+            let explanation = format!(
+                "`{}` is a {} queue: RabbitMQ loses its confirmed messages {when}. Warren replicates every durable \
+                 queue, which hides this loss. Use `type = \"quorum\"`.",
+                self.queues[queue].name,
+                self.queues[queue].kind.name()
+            );
+            Some(Risk { finding: DURABILITY, explanation, is_certain })
+        };
+        queues.into_iter().filter_map(risk).collect()
+    }
+
+    fn automatic_acks(&self) -> impl Iterator<Item = Risk> {
+        let consumers = self.consumers.iter().map(|group| (&group.name, group.queue, group.ack));
+        let getters = self.getters.iter().map(|group| (&group.name, group.queue, group.ack));
+        consumers.chain(getters).filter(|(.., ack)| *ack == AckMode::Auto).map(|(name, queue, _)| {
+            let explanation = format!(
+                "`{name}` reads `{}` with automatic acks: RabbitMQ and Warren delete a message when they send it, so a \
+                 client crash or a broken connection loses every message not yet processed. Use `ack = \"manual\"`.",
+                self.queues[queue].name
+            );
+            Risk { finding: ACKS, explanation, is_certain: true }
+        })
+    }
+
+    fn discarding_queues(&self) -> Vec<Risk> {
+        let mut expiring = self.clone();
+        expiring.publishers.retain(|group| group.expires.is_some());
+        expiring.consumers.clear();
+        expiring.lockers.clear();
+        let expiring = expiring.published_to();
+        let published = self.published_to();
+        let mut risks = Vec::new();
+        for index in self.reached_queues() {
+            let (name, rules) = (&self.queues[index].name, &self.queues[index].rules);
+            let consumers = || self.consumers.iter().filter(|it| it.queue == index || it.also.contains(&index));
+            // The limits of a dead-letter queue are reported with the queue that feeds it.
+            let is_first = published.contains(&index);
+            let expires = is_first && rules.ttl_ms.is_some() || expiring.contains(&index);
+            let overflows = is_first && !rules.refuses && rules.length_max.or(rules.bytes_max).is_some();
+            for (applies, finding, messages, is_rejected) in [
+                (consumers().any(|it| it.poison > 0.0), POISON, "messages over the delivery limit", false),
+                (consumers().any(|it| it.reject > 0.0), DROPS, "rejected messages", true),
+                (expires, DROPS, "expired messages", false),
+                (overflows, DROPS, "messages over the length limit", false),
+            ] {
+                if applies && let Some(why) = self.dead_end(index, is_rejected) {
+                    let explanation = format!("`{name}` can drop {messages}. {why}.");
+                    risks.push(Risk { finding, explanation, is_certain: false });
+                }
+            }
+        }
+        risks
+    }
+
+    /// The queues that can receive a client's messages, directly or as dead letters.
+    fn reached_queues(&self) -> BTreeSet<usize> {
+        let mut reached = self.published_to();
+        let mut left = Vec::from_iter(reached.clone());
+        while let Some(queue) = left.pop() {
+            let next = self.queues[queue].rules.letter_queues().map(|next| next.0 as usize);
+            left.extend(next.filter(|next| reached.insert(*next)));
+        }
+        reached
+    }
+}

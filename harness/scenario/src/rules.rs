@@ -1,0 +1,105 @@
+//! What queues do by themselves: keys of `[[queues]]`, and the arguments of AMQP that they stand for.
+
+use std::{fmt::Write, ops::Range, time::Duration};
+
+use ferret_history::QueueRules;
+
+use super::{
+    Scenario, Spread,
+    check::Checker,
+    file::{ConsumersTable, QueueTable},
+    values::Field,
+};
+
+impl Checker<'_> {
+    /// `dead_letters` is filled in once all queues are known.
+    pub(super) fn rules(&mut self, table: &QueueTable) -> QueueRules {
+        let bounds = (Duration::from_millis(10), Duration::from_secs(3_600));
+        let ttl = table.ttl.0.is_some().then(|| self.times(&table.ttl, Spread::exactly(bounds.0), bounds).min);
+        let bytes_max = table.max_length_bytes.size(&mut self.problems, None);
+        if let (Field(Some(at)), None, None) = (&table.overflow, &table.max_length.0, &table.max_length_bytes.0) {
+            let help = "add `max-length = 100`, or leave `overflow` out".to_owned();
+            self.problems.add(&at.span, "this queue never overflows", "it has no `max-length`", Some(help));
+        }
+        let rules = QueueRules {
+            ttl_ms: ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
+            length_max: table.max_length.0.as_ref().map(|at| at.value),
+            bytes_max,
+            refuses: table.overflow.0.as_ref().is_some_and(|at| at.value.text != "drop-head"),
+            forwards_refused: table.overflow.0.as_ref().is_some_and(|at| at.value.text == "reject-publish-dlx"),
+            delivery_limit: table.delivery_limit.0.as_ref().map(|at| at.value),
+            dead_letters: None,
+            letter_exchange: table.dead_letter_exchange.0.as_ref().map(|at| at.value.clone()),
+            letter_key: table.dead_letter_key.0.as_ref().map(|at| at.value.clone()),
+            letters_also: Vec::new(),
+            priorities: u8::try_from(table.priorities.or(0)).unwrap_or(u8::MAX),
+            single_active: table.single_active.or(false),
+            by_policy: table.by_policy.or(false),
+        };
+        if let (Field(Some(at)), true) = (&table.by_policy, rules.by_policy)
+            && table.dead_letters.0.is_none()
+            && table.dead_letter_exchange.0.is_none()
+            && (rules.ttl_ms, rules.length_max, rules.bytes_max, rules.delivery_limit) == (None, None, None, None)
+        {
+            let help =
+                "add `ttl`, `max-length`, `delivery-limit` or `dead-letters`, or leave `by-policy` out".to_owned();
+            self.problems.add(&at.span, "the policy would say nothing", "the queue has no rule for it", Some(help));
+        }
+        rules
+    }
+
+    /// A message that is put back for ever needs a queue that gives it up.
+    pub(super) fn poison(&mut self, table: &ConsumersTable, limited: bool) -> f64 {
+        if let Field(Some(at)) = &table.poison
+            && at.value > 0.0
+            && !limited
+        {
+            let help = "add `delivery-limit = 5` to the queue, or leave `poison` out".to_owned();
+            let message = "a message that nobody can process comes back for ever";
+            self.problems.add(&at.span, message, "the queue has no `delivery-limit`", Some(help));
+        }
+        table.poison.or(0.0)
+    }
+
+    pub(super) fn acks_by_hand(&mut self, span: &Range<usize>, key: &str) {
+        let help = format!("write `ack = \"manual\"`, or leave `{key}` out");
+        self.problems.add(span, "only manual acks can refuse", "the ack mode is auto", Some(help));
+    }
+}
+
+impl Scenario {
+    pub(super) fn write_rules(&self, out: &mut String, rules: &QueueRules) {
+        let QueueRules {
+            ttl_ms,
+            length_max,
+            bytes_max,
+            refuses: _,
+            forwards_refused: _,
+            delivery_limit,
+            dead_letters,
+            letter_exchange,
+            letter_key,
+            letters_also: _,
+            priorities,
+            single_active,
+            by_policy,
+        } = rules;
+        let mut line = |key: &str, value: Option<String>| {
+            if let Some(value) = value {
+                let _ = writeln!(out, "{key} = {value}");
+            }
+        };
+        line("ttl", ttl_ms.map(|ttl| format!("\"{}\"", super::write::length(Duration::from_millis(ttl)))));
+        line("max-length", length_max.map(|most| most.to_string()));
+        line("max-length-bytes", bytes_max.map(|most| format!("\"{most}B\"")));
+        line("overflow", rules.overflow().map(super::write::quoted));
+        line("delivery-limit", delivery_limit.map(|limit| limit.to_string()));
+        let to = dead_letters.filter(|_| letter_exchange.is_none());
+        line("dead-letters", to.map(|to| super::write::quoted(&self.queues[to.0 as usize].name)));
+        line("dead-letter-exchange", letter_exchange.as_deref().map(super::write::quoted));
+        line("dead-letter-key", letter_key.as_deref().map(super::write::quoted));
+        line("priorities", (*priorities > 0).then(|| priorities.to_string()));
+        line("single-active", single_active.then(|| "true".to_owned()));
+        line("by-policy", by_policy.then(|| "true".to_owned()));
+    }
+}

@@ -1,0 +1,212 @@
+//! The clients of a drawn queue, each group with habits of its own.
+
+use rand::RngExt;
+use toml_edit::{InlineTable, Value};
+
+use super::workloads::{Queue, Workloads};
+use crate::swarm::{
+    chance::Chance,
+    draw::{table, time},
+};
+
+/// Messages a second of a group that bursts.
+const BURST: u64 = 300;
+
+impl Workloads<'_> {
+    /// A group on all nodes, or a few clients on one; and how many they are.
+    fn group(&mut self, stem: &str, queue: &Queue) -> (InlineTable, u64) {
+        let mut keys = table([("name", self.name(stem).into()), ("queue", queue.name.as_str().into())]);
+        let plan = self.plan;
+        let placed = self.maybe(2, &mut keys, "node", |rng| {
+            let any = plan.node(rng);
+            rng.pick([plan.victim, any]).to_string()
+        });
+        let count = if placed { self.rng.pick([1, 1, 2]) } else { plan.nodes.min(3) };
+        keys.insert("count", count.cast_signed().into());
+        self.maybe(3, &mut keys, "declare", |_| false);
+        (keys, count)
+    }
+
+    /// `route`: the keys that lead their messages to the queue.
+    pub(super) fn publishers(&mut self, queue: &Queue, route: &InlineTable) {
+        for bursts in [false, true] {
+            if bursts && self.rng.coin() {
+                break;
+            }
+            let (mut keys, count) = self.group("pub", queue);
+            keys.extend(route.iter().map(|(key, value)| (key, value.clone())));
+            let mut rate = self.rng.doubling(6, 48);
+            let (moment, soon) = (self.plan.moment(&mut self.rng), self.rng.doubling(150, 600));
+            let mut until = self.plan.rest;
+            if bursts {
+                keys.insert("start", time(moment).into());
+                (rate, until) = (BURST, Some(moment + soon));
+            } else if self.rng.one_in(4) {
+                until = Some(until.unwrap_or(u64::MAX).min(moment + soon));
+            }
+            keys.extend(until.map(|until| ("until", time(until))));
+            keys.insert("rate", (rate / count).cast_signed().into());
+            if rate > 24 || self.plan.scarce || !self.maybe(6, &mut keys, "body", |_| "1KiB..160KiB") {
+                self.maybe(3, &mut keys, "body", |_| "64B..4KiB");
+            }
+            self.publishing_habits(&mut keys, queue);
+            self.add("publishers", keys);
+        }
+    }
+
+    fn publishing_habits(&mut self, keys: &mut InlineTable, queue: &Queue) {
+        self.maybe(3, keys, "retry", |_| false);
+        self.maybe(3, keys, "mandatory", |_| false);
+        self.maybe(5, keys, "channels", |_| 2);
+        self.maybe(8, keys, "transactions", |_| true);
+        self.maybe(8, keys, "bcc", |_| true);
+        let expires = self.maybe(10, keys, "expires", |rng| time(rng.doubling(200, 4_000)));
+        // Messages with properties have headers, an expiration and a priority of their own making.
+        let properties = !expires && !keys.contains_key("headers") && self.maybe(4, keys, "properties", |_| true);
+        if queue.has_priorities && !properties {
+            keys.insert("priority", self.rng.random_range(0..=5i64).into());
+        }
+    }
+
+    /// Large messages that come faster than they go.
+    pub(super) fn bulk(&mut self, queue: &Queue) {
+        let (mut keys, count) = self.group("pub", queue);
+        let start = self.plan.moment(&mut self.rng).saturating_sub(1_000).max(1);
+        keys.extend([("start", time(start)), ("until", time((start + 5_000).min(self.plan.load)))]);
+        keys.extend([("rate", (BURST / count).cast_signed()), ("in-flight", 20)]);
+        keys.insert("body", "16KiB..128KiB".into());
+        self.add("publishers", keys);
+        let (mut keys, _) = self.group("con", queue);
+        keys.extend([("prefetch", Value::from(10)), ("work", "50ms..200ms".into())]);
+        self.add("consumers", keys);
+    }
+
+    /// Whoever takes from the queue, which may be nobody.
+    pub(super) fn takers(&mut self, queue: &Queue) {
+        for _ in 0..self.rng.pick([0, 1, 1, 1, 2, 2, 2, 2]) {
+            if self.rng.one_in(5) { self.getters(queue) } else { self.consumers(queue) }
+        }
+    }
+
+    /// They take what comes, and ack it.
+    pub(super) fn steady_consumers(&mut self, queue: &Queue) {
+        let (mut keys, _) = self.group("con", queue);
+        if self.maybe(3, &mut keys, "work", |rng| rng.times(50, 1_000)) {
+            keys.insert("prefetch", 5.into());
+        }
+        self.add("consumers", keys);
+    }
+
+    fn getters(&mut self, queue: &Queue) {
+        let (mut keys, count) = self.group("get", queue);
+        keys.insert("rate", (self.rng.doubling(5, 30) / count).cast_signed().into());
+        self.maybe(5, &mut keys, "ack", |_| "auto");
+        self.add("getters", keys);
+    }
+
+    fn consumers(&mut self, queue: &Queue) {
+        let (mut keys, _) = self.group("con", queue);
+        self.maybe(5, &mut keys, "channels", |_| 2);
+        self.maybe(8, &mut keys, "priority", |rng| rng.pick([-1, 2]));
+        self.maybe(4, &mut keys, "cancel-every", |rng| rng.times(600, 6_000));
+        if self.maybe(3, &mut keys, "leave-every", |rng| rng.times(600, 6_000)) {
+            self.maybe(3, &mut keys, "leave", |_| "either");
+        }
+        if !self.maybe(12, &mut keys, "ack", |_| "auto") {
+            self.settling_habits(&mut keys, queue);
+        }
+        self.add("consumers", keys);
+    }
+
+    fn settling_habits(&mut self, keys: &mut InlineTable, queue: &Queue) {
+        let prefetch = self.rng.pick([0, 1, 3, 10, 10, 40]);
+        keys.insert("prefetch", prefetch.into());
+        let slowest = if self.plan.impatient { (12_000, 24_000) } else { (1_000, 6_000) };
+        let work = self.rng.pick([None, None, Some((10, 100)), Some((10, 100)), Some((100, 1_000)), Some(slowest)]);
+        keys.extend(work.map(|(least, most)| ("work", self.rng.times(least, most))));
+        self.maybe(3, keys, "requeue", |rng| rng.pick([0.1, 0.4]));
+        if queue.has_letters && !self.rng.one_in(4) {
+            keys.insert("reject", self.rng.pick([0.1, 0.5]).into());
+            self.maybe(2, keys, "reject-by-nack", |_| true);
+        }
+        if queue.has_delivery_limit {
+            keys.insert("poison", 0.05.into());
+        }
+        if self.rng.one_in(12) {
+            let onward = self.plain_queue();
+            self.steady_consumers(&onward);
+            keys.insert("forward", onward.name.into());
+            return;
+        }
+        let one_by_one = !self.maybe(4, keys, "ack-every", |rng| rng.random_range(2..=10i64));
+        if one_by_one && self.rng.coin() && work.is_some() {
+            keys.insert("any-order", true.into());
+        }
+        // A channel commits one after the other, and does nothing else meanwhile.
+        let commits = (1..=3).contains(&prefetch) && self.maybe(3, keys, "transactions", |_| true);
+        let mut shares = false;
+        if prefetch > 0 && !self.shared.is_empty() {
+            let other = self.shared[self.rng.random_range(0..self.shared.len())].clone();
+            shares = self.maybe(3, keys, "also", |_| Value::from_iter([other]));
+        }
+        if keys.contains_key("cancel-every") {
+            let third = if commits || shares { "nack" } else { "recover" };
+            keys.insert("on-cancel", self.rng.pick(["finish", "nack", third]).into());
+        }
+    }
+
+    /// What is deleted or unbound is made again by the next requests. `exchange`: where the queue is bound.
+    pub(super) fn admins(&mut self, queue: &Queue, exchange: Option<&str>) {
+        let mut requests = match self.rng.random_range(0..if exchange.is_some() { 8 } else { 5 }) {
+            0 => vec!["purge"],
+            1 | 2 => vec!["delete", "declare"],
+            3 => [&["purge"][..usize::from(self.rng.coin())], &["delete-if-empty", "declare"]].concat(),
+            4 => vec!["delete-if-unused", "declare"],
+            5 => vec!["delete-exchange", "declare-exchange"],
+            _ => vec!["unbind", "bind"],
+        };
+        if exchange.is_some() && requests.contains(&"declare") {
+            requests.push("bind");
+        }
+        // Programs ask again for what is there already, or is gone already.
+        if self.rng.coin() {
+            let repeated = self.rng.random_range(0..requests.len());
+            requests.insert(repeated, requests[repeated]);
+        }
+        let mut keys = table([
+            ("name", self.name("adm").into()),
+            ("queue", queue.name.as_str().into()),
+            ("node", self.plan.node(&mut self.rng).to_string().into()),
+            ("rate", self.rng.pick([0.5, 1.0, 2.0, 8.0]).into()),
+            ("requests", Value::from_iter(requests)),
+        ]);
+        keys.extend(exchange.map(|exchange| ("exchange", exchange)));
+        let plan = self.plan;
+        self.maybe(2, &mut keys, "until", |rng| time((plan.moment(rng) + rng.doubling(500, 4_000)).min(plan.load)));
+        self.add("admins", keys);
+    }
+
+    /// The lock is on the victim most of the time.
+    pub(super) fn lockers(&mut self, queue: &Queue) {
+        let rival = self.plan.node(&mut self.rng);
+        for (node, (least, most)) in [(self.plan.victim, (1_000, 3_000)), (rival, (20, 300))] {
+            let mut keys = table([
+                ("name", self.name("lock").into()),
+                ("queue", queue.name.as_str().into()),
+                ("count", 1.into()),
+                ("node", node.to_string().into()),
+                ("hold", self.rng.times(least, most).into()),
+            ]);
+            if !self.maybe(3, &mut keys, "take", |_| "consume") {
+                keys.insert("retry", self.rng.times(100, 400).into());
+            }
+            self.add("lockers", keys);
+        }
+    }
+
+    pub(super) fn subscribers(&mut self) {
+        let stay = self.rng.pick(["500ms..4s", "500ms..4s", "3s..15s"]);
+        let keys = [("name", self.name("sub").into()), ("count", 4.into()), ("rate", 5.into()), ("stay", stay.into())];
+        self.add("subscribers", table(keys));
+    }
+}

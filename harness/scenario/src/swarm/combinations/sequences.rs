@@ -1,0 +1,313 @@
+//! The steps of each episode: faults that are timed by each other, so that the second meets what the first has left.
+//!
+//! A step of a kind that the swarm may not draw is left out. All times in milliseconds.
+
+use rand::RngExt;
+use rand_pcg::Pcg64;
+use toml_edit::{Array, Value};
+use warren_platform::NodeId;
+
+use super::plan::{Episode, Plan, Theme};
+use crate::{
+    Scenario,
+    swarm::{
+        Kind, Swarm,
+        chance::Chance,
+        draw::{DrawnStep, SingleFaults, step, table},
+        kind::MEMBERS_MIN,
+    },
+};
+
+const STREAM: u128 = 0x7365_7175_656e_6365;
+
+/// An outage of this length outlasts the patience of the other nodes.
+const LONG: u64 = 5_000;
+/// So long before the end of the load the last step begins.
+const MARGIN: u64 = 100;
+
+/// The steps in order of time, and how many spares they need.
+pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, plan: &Plan, seed: u64) -> (Vec<DrawnStep>, u64) {
+    let (rng, single) = (Pcg64::new(u128::from(seed), STREAM), SingleFaults::new(scenario, swarm, seed));
+    let mut sequences = Sequences { scenario, swarm, plan, rng, single, steps: Vec::new() };
+    plan.episodes.iter().for_each(|episode| sequences.episode(*episode));
+    for _ in 0..sequences.rng.pick([0, 0, 1, 3]) {
+        sequences.ambush();
+    }
+    let Sequences { mut steps, mut single, .. } = sequences;
+    steps.retain(|step| step.at + MARGIN < plan.load);
+    // A run in which nothing happens shows nothing.
+    if !steps.iter().any(|step| step.when.is_none() && Kind::from_name(step.kind).is_some_and(Kind::never_idle)) {
+        steps.extend(single.surest(plan.episodes[0].at));
+    }
+    steps.sort_by_key(|step| (step.when.is_some(), step.at));
+    let joins = steps.iter().any(|step| step.kind == Kind::AddMember.name());
+    (steps, joins.into())
+}
+
+struct Sequences<'a> {
+    scenario: &'a Scenario,
+    swarm: &'a Swarm,
+    plan: &'a Plan,
+    rng: Pcg64,
+    single: SingleFaults<'a>,
+    steps: Vec<DrawnStep>,
+}
+
+impl Sequences<'_> {
+    fn episode(&mut self, Episode { theme, at, lasts }: Episode) {
+        let node = if self.rng.one_in(3) { self.plan.node(&mut self.rng) } else { self.plan.victim };
+        match theme {
+            Theme::Outage => self.outage(node, at, lasts),
+            Theme::Absence => self.absence(at, lasts),
+            Theme::CrashLoop => self.crash_loop(node, at, lasts),
+            Theme::Changes => self.changes(node, at, lasts),
+            Theme::Turnover => self.turnover(node, at, lasts),
+            Theme::DataLoss => self.data_loss(node, at, lasts),
+            Theme::Mixed => {
+                for _ in 0..self.rng.random_range(2..=4) {
+                    self.any_fault(at, lasts);
+                }
+            }
+            Theme::Calm => {}
+        }
+    }
+
+    fn outage(&mut self, node: NodeId, at: u64, lasts: u64) {
+        if self.rng.coin() {
+            self.gather_leaders(node, at);
+        }
+        self.impair(node, at, lasts);
+        if self.rng.coin() {
+            let soon = at + self.rng.doubling(5, lasts);
+            self.operate(soon, Some(node));
+        }
+        if self.rng.one_in(3) {
+            self.any_fault(at, lasts);
+        }
+        let (end, whom) = (at + lasts, self.node_or_all(node));
+        match self.rng.random_range(0..6) {
+            // It ends with what it could not get rid of, or right after it has caught up.
+            0 => {
+                let before = self.rng.doubling(10, lasts.min(500));
+                self.crash(whom, end - before);
+            }
+            1 | 2 => {
+                let after = self.rng.doubling(10, 1_200);
+                self.crash(whom, end + after);
+            }
+            // It is needed at once, although it is behind.
+            3 => {
+                let (other, overlap) = (self.plan.node(&mut self.rng), self.rng.doubling(1, 200));
+                let lasts = self.rng.doubling(500, 1_500);
+                self.impair(other, end - overlap, lasts);
+            }
+            _ => {}
+        }
+    }
+
+    fn absence(&mut self, at: u64, lasts: u64) {
+        let node = self.plan.victim;
+        if self.rng.one_in(3) {
+            self.gather_leaders(node, at);
+        }
+        match self.rng.pick([Kind::PowerLoss, Kind::PowerLoss, Kind::Kill, Kind::BlackHole, Kind::DiskStall]) {
+            Kind::DiskStall => self.add(Kind::DiskStall, at, Some(lasts), [of(node), ("what", "all".into())]),
+            kind => self.add(kind, at, Some(lasts), [of(node)]),
+        }
+        for _ in 0..self.rng.pick([0, 0, 4]) {
+            let soon = at + self.rng.doubling(200, 3_000);
+            self.operate(soon, None);
+        }
+    }
+
+    fn crash_loop(&mut self, node: NodeId, at: u64, lasts: u64) {
+        let whom = self.node_or_all(node);
+        if self.rng.coin() {
+            let sync = self.rng.times(60, 250);
+            self.add(Kind::DiskSlow, at, Some(lasts), [("node", whom.clone()), ("sync", sync.into())]);
+        }
+        let mut next = at;
+        while next < at + lasts {
+            let down = self.rng.doubling(30, 200);
+            self.crash_for(whom.clone(), next, down);
+            next += down + self.rng.doubling(150, 1_100);
+        }
+    }
+
+    /// Each change finds the one before still under way.
+    fn changes(&mut self, node: NodeId, at: u64, lasts: u64) {
+        let queue = self.queue();
+        if self.rng.coin() {
+            let (followers, sync) = (self.others(node), self.rng.times(100, 400));
+            self.add(Kind::DiskSlow, at, Some(lasts), [("node", followers), ("sync", sync.into())]);
+        } else if self.rng.coin() {
+            self.impair(node, at, lasts);
+        }
+        let mut next = at;
+        for _ in 0..self.rng.random_range(2..=6) {
+            next += self.rng.doubling(5, 600);
+            self.operate_on(&queue, next, None);
+        }
+    }
+
+    fn turnover(&mut self, node: NodeId, at: u64, lasts: u64) {
+        if !self.swarm.faults.contains(&Kind::AddMember) {
+            return;
+        }
+        let new = NodeId(self.plan.nodes + 1);
+        self.add(Kind::AddMember, at, None, [of(new)]);
+        if self.rng.coin() {
+            let (whom, soon) = (self.rng.pick([new, node]), at + self.rng.doubling(20, 1_500));
+            self.crash(whom.to_string().into(), soon);
+        }
+        if self.plan.nodes >= MEMBERS_MIN && self.rng.coin() {
+            let leaves = at + lasts / 2;
+            // One that hears of its removal sends its clients away, and holds nothing.
+            if self.rng.coin() {
+                self.add(Kind::BlackHole, leaves - MARGIN, Some(lasts), [of(node)]);
+            }
+            self.add(Kind::RemoveMember, leaves, None, [of(node)]);
+        }
+    }
+
+    /// Just less than half of the nodes fall behind. Then `node` loses what it had synced, and is left alone with them:
+    /// together they are a majority that does not know what was confirmed last.
+    fn data_loss(&mut self, node: NodeId, at: u64, lasts: u64) {
+        let mut current: Vec<NodeId> = (1..=self.plan.nodes).map(NodeId).filter(|other| *other != node).collect();
+        let behind: Vec<NodeId> =
+            (0..(self.plan.nodes - 1) / 2).map(|_| current.remove(self.rng.random_range(0..current.len()))).collect();
+        let lags = self.rng.doubling(1_500, 2_500);
+        let (lost, down) = (at + lags - MARGIN, self.rng.doubling(100, 900));
+        if self.rng.coin() {
+            self.gather_leaders(behind[0], at);
+        }
+        self.add(Kind::Partition, at, Some(lags), [("isolate", list(&behind))]);
+        if self.rng.coin() {
+            let longer = self.rng.doubling(300, 1_200);
+            self.add(Kind::Pause, at + 10, Some(lags + longer), [("node", list(&behind))]);
+        }
+        self.add(Kind::Partition, lost + MARGIN / 2, Some(lasts - lags), [("isolate", list(&current))]);
+        if self.rng.one_in(3) {
+            let bits = self.rng.doubling(3, 200).cast_signed();
+            self.add(Kind::BitRot, lost - MARGIN, None, [of(node), ("bits", bits.into())]);
+            self.crash_for(node.to_string().into(), lost, down);
+            // An operator gives a node that refuses to go on an empty disk.
+            self.add(Kind::Wipe, (at + lasts + 500).min(self.plan.load - 5 * MARGIN), Some(300), [of(node)]);
+            return;
+        }
+        self.add(Kind::Wipe, lost, Some(down), [of(node)]);
+        if self.rng.coin() {
+            let soon = lost + down + self.rng.doubling(50, 600);
+            self.crash_for(node.to_string().into(), soon, 100);
+        }
+    }
+
+    /// A crash right after something that nodes do seldom.
+    fn ambush(&mut self) {
+        let (queue, victim) = (self.queue(), self.plan.victim);
+        let event = self.rng.pick(["snapshot-installed", "snapshot-installed", "compacted", "leader-changed"]);
+        let (whom, delay, before) = (self.node_or_all(victim), self.rng.doubling(1, 200), self.steps.len());
+        self.crash(whom, delay);
+        self.steps[before..].iter_mut().for_each(|step| step.when = Some(format!("{event}:{queue}")));
+    }
+
+    /// One of the ways in which a node takes no part, or a late one.
+    fn impair(&mut self, node: NodeId, at: u64, lasts: u64) {
+        let (one, others, lasting) = (Value::from(node.to_string()), self.others(node), Some(lasts));
+        match self.rng.random_range(0..if lasts < LONG { 13 } else { 9 }) {
+            0..4 => self.add(Kind::Partition, at, lasting, [("isolate", one)]),
+            4 => self.crash_for(one, at, lasts),
+            5 => self.add(Kind::Pause, at, lasting, [of(node)]),
+            6 => {
+                let (from, to) = if self.rng.coin() { (one, others) } else { (others, one) };
+                self.add(Kind::OneWay, at, lasting, [("from", from), ("to", to)]);
+            }
+            7 => {
+                let apart: Array = (1..=self.plan.nodes).map(|node| list(&[NodeId(node)])).collect();
+                self.add(Kind::Partition, at, lasting, [("halves", apart.into())]);
+            }
+            8 | 9 => {
+                let (whom, what) = (if self.rng.one_in(3) { others } else { one }, self.rng.pick(["sync", "all"]));
+                self.add(Kind::DiskStall, at, lasting, [("node", whom), ("what", what.into())]);
+            }
+            10 | 11 => {
+                let add = self.rng.times(80, 300);
+                self.add(Kind::Latency, at, lasting, [("from", others), ("to", one), ("add", add.into())]);
+            }
+            _ => {
+                let (whom, sync) = (self.node_or_all(node), self.rng.times(60, 400));
+                self.add(Kind::DiskSlow, at, lasting, [("node", whom), ("sync", sync.into())]);
+            }
+        }
+    }
+
+    /// Lets `node` lead about half of the queues by `at`.
+    fn gather_leaders(&mut self, node: NodeId, at: u64) {
+        for queue in self.scenario.queues.iter().filter(|queue| queue.group_size > 1) {
+            if self.rng.coin() {
+                let keys = [("queue", queue.name.as_str().into()), ("to", node.to_string().into())];
+                self.add(Kind::TransferLeader, at.saturating_sub(3 * MARGIN), None, keys);
+            }
+        }
+    }
+
+    fn operate(&mut self, at: u64, impaired: Option<NodeId>) {
+        let queue = self.queue();
+        self.operate_on(&queue, at, impaired);
+    }
+
+    /// An operator's step, which concerns the `impaired` node more often than others.
+    fn operate_on(&mut self, queue: &str, at: u64, impaired: Option<NodeId>) {
+        let node = impaired.filter(|_| self.rng.one_in(3)).unwrap_or_else(|| self.plan.node(&mut self.rng));
+        let (kind, key) = match self.rng.random_range(0..4) {
+            // A queue with other voters may not be able to do without one.
+            0 if !self.plan.has(Theme::DataLoss) => (Kind::Grow, "node"),
+            1 if !self.plan.has(Theme::DataLoss) => (Kind::Shrink, "node"),
+            _ => (Kind::TransferLeader, "to"),
+        };
+        self.add(kind, at, None, [("queue", queue.into()), (key, node.to_string().into())]);
+    }
+
+    fn any_fault(&mut self, at: u64, within: u64) {
+        let (begins, lasts) = (at + self.rng.random_range(0..within), self.rng.doubling(100, 3_000));
+        self.steps.extend(self.single.any(begins, lasts));
+    }
+
+    fn crash(&mut self, whom: Value, at: u64) {
+        let down = self.rng.doubling(50, 1_000);
+        self.crash_for(whom, at, down);
+    }
+
+    fn crash_for(&mut self, whom: Value, at: u64, down: u64) {
+        let kind = self.rng.pick([Kind::Kill, Kind::PowerLoss, Kind::PowerLoss]);
+        self.add(kind, at, Some(down), [("node", whom)]);
+    }
+
+    fn add<const N: usize>(&mut self, kind: Kind, at: u64, lasts: Option<u64>, keys: [(&'static str, Value); N]) {
+        if self.swarm.faults.contains(&kind) && kind.fits(self.scenario, self.swarm) {
+            self.steps.push(step(kind, at, lasts, table(keys)));
+        }
+    }
+
+    fn queue(&mut self) -> String {
+        self.scenario.queues[self.rng.random_range(0..self.scenario.queues.len())].name.clone()
+    }
+
+    fn node_or_all(&mut self, node: NodeId) -> Value {
+        if self.rng.one_in(3) { "all".into() } else { node.to_string().into() }
+    }
+
+    /// All nodes but this one; itself, if it is alone.
+    fn others(&self, node: NodeId) -> Value {
+        let others = (1..=self.plan.nodes).map(NodeId).filter(|other| *other != node || self.plan.nodes == 1);
+        list(&others.collect::<Vec<_>>())
+    }
+}
+
+fn of(node: NodeId) -> (&'static str, Value) {
+    ("node", node.to_string().into())
+}
+
+fn list(nodes: &[NodeId]) -> Value {
+    nodes.iter().map(ToString::to_string).collect()
+}

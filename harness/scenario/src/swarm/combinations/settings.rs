@@ -1,0 +1,43 @@
+//! A seed's settings of the cluster, where the file leaves them out, and its weather.
+
+use rand_pcg::Pcg64;
+use toml_edit::{DocumentMut, InlineTable, Item, Value, value};
+
+use super::plan::Plan;
+use crate::swarm::{chance::Chance, draw::Weather};
+
+const STREAM: u128 = 0x7365_7474_696e_6773;
+const WEATHER_STREAM: u128 = 0x7765_6174_6865_7221;
+
+pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
+    let mut rng = Pcg64::new(u128::from(seed), STREAM);
+    file["cluster"]["nodes"] = value(plan.nodes.cast_signed());
+    let (cluster, run) = ("cluster", "run");
+    let drawn: [(&str, &str, Option<Value>); 5] = [
+        (cluster, "compact-after", Some(rng.pick([16, 16, 64, 300, 4_096]).into())),
+        (cluster, "backlog", (rng.one_in(6) && !plan.scarce).then(|| "4KiB".into())),
+        (cluster, "consumer-timeout", plan.impatient.then(|| "3s".into())),
+        (run, "chaos", Some(rng.pick([0, 0, 1, 3]).into())),
+        (run, "publish-timeout", Some(rng.pick(["4s", "12s"]).into())),
+    ];
+    for (table, key, drawn) in drawn {
+        if let Some(drawn) = drawn {
+            file[table][key].or_insert(Item::Value(drawn));
+        }
+    }
+    if plan.scarce {
+        file[run]["disk"].or_insert(value(InlineTable::new()))["size"].or_insert(value("16MiB"));
+    }
+}
+
+/// Slow disks are frequent: they widen every gap between a write and its sync.
+pub(super) fn weather(seed: u64) -> Weather {
+    let mut rng = Pcg64::new(u128::from(seed), WEATHER_STREAM);
+    let micros = |(least, most): (u64, u64)| least * 1_000..most * 1_000;
+    Weather {
+        latency: micros(rng.pick([(1, 3), (1, 8), (5, 20)])),
+        loss: rng.pick([0, 0, 0, 10]),
+        duplicate: rng.pick([0, 0, 0, 10]),
+        sync: micros(rng.pick([(1, 4), (1, 4), (10, 40), (30, 120)])),
+    }
+}

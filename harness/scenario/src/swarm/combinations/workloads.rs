@@ -1,0 +1,182 @@
+//! The queues that a seed adds to the file's, and what they do by themselves. Each comes with clients of its own.
+
+use rand::RngExt;
+use rand_pcg::Pcg64;
+use toml_edit::{InlineTable, Value};
+
+use super::plan::{Plan, Theme};
+use crate::{
+    Scenario,
+    swarm::{chance::Chance, clients::Clients, draw::table},
+};
+
+const STREAM: u128 = 0x776f_726b_6c6f_6164;
+
+/// Workloads are added until there are so many queues of theirs.
+const QUEUES_MIN: usize = 6;
+
+pub(super) struct Workloads<'a> {
+    scenario: &'a Scenario,
+    pub(super) plan: &'a Plan,
+    pub(super) rng: Pcg64,
+    /// By the list of the file that they join.
+    tables: Vec<(&'static str, InlineTable)>,
+    named: u64,
+    /// Queues from which the consumers of another one may take as well.
+    pub(super) shared: Vec<String>,
+}
+
+/// What clients must know of their queue.
+#[derive(Clone, Default)]
+pub(super) struct Queue {
+    pub(super) name: String,
+    pub(super) has_letters: bool,
+    pub(super) has_delivery_limit: bool,
+    pub(super) has_priorities: bool,
+}
+
+pub(super) fn draw(scenario: &Scenario, plan: &Plan, seed: u64) -> Clients {
+    let rng = Pcg64::new(u128::from(seed), STREAM);
+    let mut workloads = Workloads { scenario, plan, rng, tables: Vec::new(), named: 0, shared: Vec::new() };
+    if plan.scarce {
+        let queue = workloads.plain_queue();
+        workloads.bulk(&queue);
+    }
+    while workloads.tables.iter().filter(|(list, _)| *list == "queues").count() < QUEUES_MIN {
+        match workloads.rng.random_range(0..8) {
+            0..4 => workloads.work_queue(),
+            4 | 5 => workloads.fanout(),
+            _ => workloads.routed(),
+        }
+    }
+    if workloads.rng.one_in(if plan.has(Theme::Absence) { 2 } else { 4 }) {
+        let queue = workloads.plain_queue();
+        workloads.lockers(&queue);
+    }
+    if workloads.rng.one_in(3) {
+        workloads.subscribers();
+    }
+    Clients::adding(scenario, workloads.tables)
+}
+
+impl Workloads<'_> {
+    /// A name that the file does not have.
+    pub(super) fn name(&mut self, stem: &str) -> String {
+        loop {
+            self.named += 1;
+            let name = format!("{stem}{}", self.named);
+            if !self.scenario.text.contains(&name) {
+                return name;
+            }
+        }
+    }
+
+    pub(super) fn add(&mut self, list: &'static str, keys: InlineTable) {
+        self.tables.push((list, keys));
+    }
+
+    /// Gives the key a value, in one of so many cases; whether it did.
+    pub(super) fn maybe<V: Into<Value>>(
+        &mut self,
+        parts: u32,
+        keys: &mut InlineTable,
+        key: &str,
+        value: impl FnOnce(&mut Pcg64) -> V,
+    ) -> bool {
+        let drawn = self.rng.one_in(parts);
+        if drawn {
+            keys.insert(key, value(&mut self.rng).into());
+        }
+        drawn
+    }
+
+    fn work_queue(&mut self) {
+        let queue = self.queue(true);
+        self.publishers(&queue, &InlineTable::new());
+        self.takers(&queue);
+        if self.rng.one_in(3) {
+            self.admins(&queue, None);
+        }
+        self.shared.push(queue.name);
+    }
+
+    /// One that does nothing by itself.
+    pub(super) fn plain_queue(&mut self) -> Queue {
+        let (queue, keys) = self.replicas();
+        self.add("queues", keys);
+        queue
+    }
+
+    fn replicas(&mut self) -> (Queue, InlineTable) {
+        let name = self.name("q");
+        let mut keys = table([("name", name.as_str().into())]);
+        let nodes = self.plan.nodes.cast_signed();
+        let few = !self.plan.has(Theme::DataLoss)
+            && self.maybe(5, &mut keys, "group-size", |rng| rng.pick([1, 1, 2]).min(nodes));
+        if !few && nodes > 3 {
+            self.maybe(2, &mut keys, "group-size", |_| nodes);
+        }
+        (Queue { name, ..Queue::default() }, keys)
+    }
+
+    /// One with rules. What it gives up goes to a further queue only `with_letters`.
+    pub(super) fn queue(&mut self, with_letters: bool) -> Queue {
+        let (mut queue, mut keys) = self.replicas();
+        let mut overflow = None;
+        if self.rng.one_in(3) {
+            if !self.maybe(4, &mut keys, "max-length-bytes", |rng| rng.pick(["1KiB", "8KiB"])) {
+                keys.insert("max-length", self.rng.doubling(2, 30).cast_signed().into());
+            }
+            let third = if with_letters { "reject-publish-dlx" } else { "reject-publish" };
+            overflow = Some(self.rng.pick(["drop-head", "reject-publish", "reject-publish", third]));
+            keys.extend(overflow.map(|overflow| ("overflow", overflow)));
+        }
+        let expires = self.maybe(5, &mut keys, "ttl", |rng| format!("{}ms", rng.doubling(100, 4_000)));
+        queue.has_delivery_limit = self.maybe(6, &mut keys, "delivery-limit", |rng| rng.random_range(0..=4i64));
+        queue.has_priorities = self.maybe(7, &mut keys, "priorities", |_| 5);
+        self.maybe(7, &mut keys, "single-active", |_| true);
+        let gives_up = overflow.is_some() || expires || queue.has_delivery_limit;
+        let forwards = overflow == Some("reject-publish-dlx");
+        queue.has_letters = forwards || with_letters && self.rng.random_range(0..3) < if gives_up { 2 } else { 1 };
+        if queue.has_letters {
+            let (key, to) = match !gives_up && self.rng.one_in(3) {
+                true => ("dead-letters", self.retry_queue(&queue)),
+                false => self.letter_queue(),
+            };
+            keys.insert(key, to.into());
+        }
+        if gives_up && !forwards {
+            self.maybe(4, &mut keys, "by-policy", |_| true);
+        }
+        self.add("queues", keys);
+        queue
+    }
+
+    /// One in which what was rejected waits, and goes back.
+    fn retry_queue(&mut self, back: &Queue) -> String {
+        let (queue, mut keys) = self.replicas();
+        keys.insert("ttl", format!("{}ms", self.rng.doubling(200, 3_000)).into());
+        keys.insert("dead-letters", back.name.as_str().into());
+        self.add("queues", keys);
+        queue.name
+    }
+
+    /// One for dead letters; the key and the name by which another queue finds it.
+    fn letter_queue(&mut self) -> (&'static str, String) {
+        let (queue, mut keys) = self.replicas();
+        if self.maybe(4, &mut keys, "max-length", |rng| rng.doubling(3, 30).cast_signed()) {
+            keys.insert("overflow", "reject-publish".into());
+        }
+        self.add("queues", keys);
+        self.steady_consumers(&queue);
+        match self.rng.one_in(4) {
+            true => ("dead-letter-exchange", self.fanout_to(&[queue])),
+            false => {
+                if self.rng.one_in(3) {
+                    self.admins(&queue, None);
+                }
+                ("dead-letters", queue.name)
+            }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The scenario's file with what was drawn in it.
+
+use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
+
+use super::{
+    Swarm, clients,
+    draw::{Drawn, DrawnStep, Weather},
+};
+use crate::Scenario;
+
+/// The text of a scenario that needs no swarm, with the user's comments and everything else that is not drawn.
+pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn) -> String {
+    let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
+    file.remove("swarm");
+    let steps: Vec<InlineTable> = drawn.steps.iter().map(told).collect();
+    put_steps(&mut file, swarm.keeps, steps);
+    if swarm.clients {
+        clients::draw(scenario, seed).write(&mut file);
+    }
+    // What the command line has changed of the file is part of the run.
+    file["run"]["client"] = scenario.run.client.name().into();
+    if let Some(sabotage) = scenario.sabotage {
+        file["sabotage"] = sabotage.name().into();
+    }
+    if let Some(founders) = drawn.founders {
+        begin_with(&mut file, founders);
+    }
+    // Own spares keep their numbers, whether a step needs them or not.
+    let spares = drawn.spares.max(scenario.cluster.spares);
+    if spares > 0 {
+        let spares = i64::try_from(spares).expect("they are few");
+        file.entry("cluster").or_insert_with(|| Item::Table(Table::new()))["spares"] = spares.into();
+    }
+    let seeds = [("from", Value::from(i64::try_from(seed).unwrap_or(i64::MAX))), ("count", 1.into())];
+    file["run"]["seeds"] = inline(seeds);
+    if let Some(Weather { latency, loss, duplicate, sync }) = &drawn.weather {
+        let share = |thousandths: u64| Value::from(thousandths as f64 / 1_000.0);
+        let latency = format!("{}us..{}us", latency.start, latency.end);
+        let net = [("latency", latency.into()), ("loss", share(*loss)), ("duplicate", share(*duplicate))];
+        file["run"]["net"] = inline(net);
+        // The size of the disks and of their sectors is no weather.
+        let disk = file["run"]["disk"].or_insert(inline([]));
+        disk["sync"] = format!("{}us..{}us", sync.start, sync.end).into();
+        disk.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
+    }
+    let expect = file.entry("expect").or_insert_with(|| Item::Table(Table::new()));
+    if let (false, Some(expect)) = (swarm.keeps, expect.as_table_like_mut()) {
+        expect.remove("thresholds");
+        expect.remove("sometimes");
+    }
+    let least = i64::try_from(scenario.expect.effective_faults.max(1)).unwrap_or(i64::MAX);
+    expect["effective-faults"] = least.into();
+    format!(
+        "# Drawn by the swarm with seed {seed}: {} of {}.\n# The same run again, without the swarm: give this file to \
+         `ferret run`.\n\n{}",
+        match drawn.steps.len() {
+            1 => "1 step".to_owned(),
+            count => format!("{count} steps"),
+        },
+        scenario.path.replace('\n', " "),
+        file.to_string().trim_start()
+    )
+}
+
+/// Lets so many nodes begin the cluster. A queue can have no more voters then.
+fn begin_with(file: &mut DocumentMut, founders: u64) {
+    let founders = i64::try_from(founders).expect("they are few");
+    file["cluster"]["nodes"] = founders.into();
+    let narrow = |size: Option<i64>| size.filter(|size| *size > founders).map(|_| Value::from(founders));
+    match file.get_mut("queues") {
+        Some(Item::ArrayOfTables(queues)) => {
+            for queue in queues.iter_mut() {
+                if let Some(size) = narrow(queue.get("group-size").and_then(Item::as_integer)) {
+                    queue["group-size"] = size.into();
+                }
+            }
+        }
+        Some(Item::Value(Value::Array(queues))) => {
+            for queue in queues.iter_mut().filter_map(Value::as_inline_table_mut) {
+                if let Some(size) = narrow(queue.get("group-size").and_then(Value::as_integer)) {
+                    queue.insert("group-size", size);
+                }
+            }
+        }
+        _ => unreachable!("a scenario has queues"),
+    }
+}
+
+/// Adds steps to the timeline, after its own or instead of them.
+fn put_steps(file: &mut DocumentMut, keep: bool, steps: Vec<InlineTable>) {
+    let timeline = file.entry("timeline").or_insert_with(|| Item::Table(Table::new()));
+    let own = if keep { timeline.get("steps").cloned() } else { None };
+    let mut all = own.and_then(array).unwrap_or_else(Array::new);
+    for step in steps {
+        all.push(step);
+    }
+    for step in all.iter_mut() {
+        step.decor_mut().set_prefix("\n  ");
+        step.decor_mut().set_suffix("");
+    }
+    all.set_trailing_comma(true);
+    all.set_trailing("\n");
+    timeline["steps"] = all.into();
+}
+
+/// A list of tables, however it is written.
+fn array(item: Item) -> Option<Array> {
+    match item {
+        Item::ArrayOfTables(tables) => Some(tables.into_array()),
+        Item::Value(Value::Array(array)) => Some(array),
+        _ => None,
+    }
+}
+
+/// The step as a scenario has it.
+fn told(step: &DrawnStep) -> InlineTable {
+    let mut told = InlineTable::new();
+    told.extend(step.when.as_deref().map(|event| ("when", event)));
+    told.insert(if step.when.is_some() { "delay" } else { "at" }, format!("{}ms", step.at).into());
+    told.insert(step.kind, step.action.clone());
+    // What rolls has its own end.
+    if let (Some(lasts), false) = (step.lasts, step.kind == "rolling-restart") {
+        told.insert("for", format!("{lasts}ms").into());
+    }
+    told.insert("may-miss", true.into());
+    told
+}
+
+fn inline<const N: usize>(keys: [(&str, Value); N]) -> Item {
+    InlineTable::from_iter(keys).into()
+}

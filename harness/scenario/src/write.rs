@@ -1,0 +1,525 @@
+//! From a scenario back to the text of a file.
+//!
+//! [`Scenario::to_toml`] writes what [`Scenario::parse`] reads to the same scenario; what has its default is left out.
+
+mod step;
+
+use std::{collections::BTreeMap, fmt::Write, time::Duration};
+
+use super::{
+    AckMode, BACKLOG, BOUNDLESS, Binding, CONSUMER_TIMEOUT, ClientKind, ExchangeKind, Placement, Publishers, QueueKind,
+    SECTOR, Scenario, Spread, Take, Way, findings::STANDSTILL_MAX, repro::TEXT_HASH,
+};
+
+impl Scenario {
+    /// The text of a file that says the same. Thresholds and what must happen sometimes are written too; line numbers
+    /// and comments are those of the new text.
+    pub fn to_toml(&self) -> String {
+        let mut text = String::new();
+        let out = &mut text;
+        line(out, "version", 1);
+        line(out, "name", quoted(&self.name));
+        if !self.description.is_empty() {
+            line(out, "description", quoted(&self.description));
+        }
+        if !self.tags.is_empty() {
+            line(out, "tags", list(&self.tags));
+        }
+        if let Some(sabotage) = self.sabotage {
+            line(out, "sabotage", quoted(sabotage.name()));
+        }
+        if let Some(sabotage) = self.matching_sabotage {
+            line(out, "matching-sabotage", quoted(sabotage.name()));
+        }
+        self.write_run(out);
+        out.push_str("\n[cluster]\n");
+        line(out, "nodes", self.cluster.nodes);
+        if self.cluster.spares > 0 {
+            line(out, "spares", self.cluster.spares);
+        }
+        if let Some(from) = &self.from {
+            line(out, "from", quoted(from));
+        }
+        if self.cluster.compact_after != 4096 {
+            line(out, "compact-after", self.cluster.compact_after);
+        }
+        if self.cluster.backlog != BACKLOG {
+            line(out, "backlog", quoted(&format!("{}B", self.cluster.backlog)));
+        }
+        if let Some(memory) = self.cluster.memory {
+            line(out, "memory", quoted(&format!("{memory}B")));
+        }
+        if self.cluster.consumer_timeout != CONSUMER_TIMEOUT {
+            line(out, "consumer-timeout", time(self.cluster.consumer_timeout));
+        }
+        if !self.rabbitmq_conf.is_empty() {
+            line(out, "rabbitmq-conf", toml::Value::String(self.rabbitmq_conf.clone()));
+        }
+        for queue in &self.queues {
+            out.push_str("\n[[queues]]\n");
+            line(out, "name", quoted(&queue.name));
+            if queue.kind != QueueKind::Quorum {
+                line(out, "type", quoted(queue.kind.name()));
+            }
+            if queue.group_size != self.cluster.nodes.min(3) {
+                line(out, "group-size", queue.group_size);
+            }
+            self.write_rules(out, &queue.rules);
+        }
+        self.write_exchanges(out);
+        self.write_clients(out);
+        self.write_admins(out);
+        if !self.steps.is_empty() {
+            out.push_str("\n[timeline]\nsteps = [\n");
+            for step in &self.steps {
+                let _ = writeln!(out, "  {},", self.step(step));
+            }
+            out.push_str("]\n");
+        }
+        self.write_expect(out);
+        if let Some(repro) = &self.repro {
+            out.push_str("\n[repro]\n");
+            line(out, "violates", quoted(&repro.violates));
+            line(out, "trace", quoted(&repro.trace));
+            let rest = [("build", &repro.build), ("found-by", &repro.found_by), (TEXT_HASH, &repro.text_hash)];
+            for (key, value) in rest {
+                if !value.is_empty() {
+                    line(out, key, quoted(value));
+                }
+            }
+        }
+        text
+    }
+
+    fn write_run(&self, out: &mut String) {
+        let run = &self.run;
+        out.push_str("\n[run]\n");
+        line(out, "duration", time(run.duration));
+        let seconds = Duration::from_secs;
+        for (key, value, default) in [
+            ("drain", run.drain, seconds(20)),
+            ("liveness", run.liveness, seconds(15)),
+            ("publish-timeout", run.publish_timeout, seconds(10)),
+            ("tick", run.tick, Duration::from_millis(1)),
+        ] {
+            if value != default {
+                line(out, key, time(value));
+            }
+        }
+        line(out, "seeds", format!("{{ from = {}, count = {} }}", run.seeds.from, run.seeds.count));
+        if run.client != ClientKind::Native {
+            line(out, "client", quoted(run.client.name()));
+        }
+        if run.chaos != 0.0 {
+            line(out, "chaos", run.chaos);
+        }
+        let mut net = Vec::new();
+        if run.net.latency != millis(1, 5) {
+            net.push(format!("latency = {}", times(run.net.latency)));
+        }
+        for (key, share) in [("loss", run.net.loss), ("duplicate", run.net.duplicate)] {
+            if share != 0.0 {
+                net.push(format!("{key} = {share}"));
+            }
+        }
+        if !net.is_empty() {
+            line(out, "net", format!("{{ {} }}", net.join(", ")));
+        }
+        let sync = (run.disk.sync != millis(1, 3)).then(|| format!("sync = {}", times(run.disk.sync)));
+        let sector = (run.disk.sector != SECTOR).then(|| format!("sector = \"{}B\"", run.disk.sector));
+        let size = (run.disk.size != BOUNDLESS).then(|| format!("size = \"{}B\"", run.disk.size));
+        let disk: Vec<String> = [sync, sector, size].into_iter().flatten().collect();
+        if !disk.is_empty() {
+            line(out, "disk", format!("{{ {} }}", disk.join(", ")));
+        }
+    }
+
+    fn write_exchanges(&self, out: &mut String) {
+        for exchange in &self.exchanges {
+            out.push_str("\n[[exchanges]]\n");
+            line(out, "name", quoted(&exchange.name));
+            if exchange.kind != ExchangeKind::Direct {
+                line(out, "type", quoted(exchange.kind.name()));
+            }
+            for (key, value) in [("delayed", exchange.delayed), ("internal", exchange.internal)] {
+                if value {
+                    line(out, key, true);
+                }
+            }
+            if let Some(alternate) = exchange.alternate {
+                line(out, "alternate", quoted(&self.exchanges[alternate].name));
+            }
+            let own = exchange.bindings.iter().filter(|binding| binding.way != Way::Alternate);
+            let (plain, others): (Vec<&Binding>, Vec<&Binding>) =
+                own.partition(|binding| **binding == Binding::of(binding.queue));
+            if !plain.is_empty() {
+                let names: Vec<&str> = plain.iter().map(|it| self.queues[it.queue].name.as_str()).collect();
+                line(out, "queues", list(&names));
+            }
+            if !others.is_empty() {
+                let mut bindings: Vec<String> = others.into_iter().map(|binding| self.binding(binding)).collect();
+                // One to an exchange is a way to each of its queues.
+                bindings.dedup();
+                line(out, "bindings", format!("[{}]", bindings.join(", ")));
+            }
+        }
+    }
+
+    fn binding(&self, binding: &Binding) -> String {
+        let mut fields = vec![match binding.way {
+            Way::Exchange(next) => format!("exchange = {}", quoted(&self.exchanges[next].name)),
+            _ => format!("queue = {}", quoted(&self.queues[binding.queue].name)),
+        }];
+        fields.extend(binding.wanted.key.as_ref().map(|key| format!("key = {}", quoted(key))));
+        if !binding.wanted.headers.is_empty() {
+            fields.push(format!("headers = {}", table(&binding.wanted.headers)));
+        }
+        fields.extend(binding.any.then(|| "match = \"any\"".to_owned()));
+        format!("{{ {} }}", fields.join(", "))
+    }
+
+    fn write_admins(&self, out: &mut String) {
+        for group in &self.admins {
+            self.write_head(out, "admins", &group.name, group.count, group.queue);
+            if let Some(exchange) = group.exchange {
+                line(out, "exchange", quoted(&self.exchanges[exchange].name));
+            }
+            line(out, "rate", group.rate);
+            line(out, "requests", list(&group.requests.iter().map(|request| request.name()).collect::<Vec<_>>()));
+            if let Some(until) = group.until {
+                line(out, "until", time(until));
+            }
+            self.write_placement(out, group.node);
+        }
+    }
+
+    fn write_head(&self, out: &mut String, table: &str, name: &str, count: u32, queue: usize) {
+        let _ = writeln!(out, "\n[[{table}]]");
+        line(out, "name", quoted(name));
+        // Lockers are several unless it is said otherwise.
+        if count != 1 || table == "lockers" {
+            line(out, "count", count);
+        }
+        line(out, "queue", quoted(&self.queues[queue].name));
+    }
+
+    fn write_clients(&self, out: &mut String) {
+        let head = |out: &mut String, table: &str, name: &str, count: u32, queue: usize| {
+            self.write_head(out, table, name, count, queue);
+        };
+        let declares = |out: &mut String, declare: bool| {
+            if !declare {
+                line(out, "declare", false);
+            }
+        };
+        let until = |out: &mut String, until: Option<Duration>| {
+            if let Some(until) = until {
+                line(out, "until", time(until));
+            }
+        };
+        for group in &self.publishers {
+            let Publishers { name, count, queue, confirms, rate, messages, body, in_flight, retry, node, .. } = group;
+            head(out, "publishers", name, *count, *queue);
+            if let Some(exchange) = group.exchange {
+                line(out, "exchange", quoted(&self.exchanges[exchange].name));
+            }
+            if let Some(key) = &group.routing.key {
+                line(out, "key", quoted(key));
+            }
+            if !group.routing.headers.is_empty() {
+                line(out, "headers", table(&group.routing.headers));
+            }
+            for (key, after) in
+                [("expires", group.expires), ("delay", group.delay), ("start", group.start), ("ramp", group.ramp)]
+            {
+                if let Some(after) = after {
+                    line(out, key, time(after));
+                }
+            }
+            if group.channels != 1 {
+                line(out, "channels", group.channels);
+            }
+            if group.properties {
+                line(out, "properties", true);
+            }
+            if group.priority != 0 {
+                line(out, "priority", group.priority);
+            }
+            if group.transactions {
+                line(out, "transactions", true);
+            }
+            if group.bcc {
+                line(out, "bcc", true);
+            }
+            if !group.mandatory {
+                line(out, "mandatory", false);
+            }
+            declares(out, group.declare);
+            until(out, group.until);
+            line(out, "rate", rate);
+            if let Some(messages) = messages {
+                line(out, "messages", messages);
+            }
+            if *body != Spread::exactly(128) {
+                line(out, "body", sizes(*body));
+            }
+            if !confirms {
+                line(out, "confirms", false);
+            }
+            if *in_flight != 100 {
+                line(out, "in-flight", in_flight);
+            }
+            if !retry {
+                line(out, "retry", false);
+            }
+            self.write_placement(out, *node);
+        }
+        for group in &self.consumers {
+            head(out, "consumers", &group.name, group.count, group.queue);
+            declares(out, group.declare);
+            until(out, group.until);
+            if group.ack == AckMode::Auto {
+                line(out, "ack", quoted("auto"));
+            }
+            if group.prefetch != 50 {
+                line(out, "prefetch", group.prefetch);
+            }
+            if group.work != Spread::exactly(Duration::ZERO) {
+                line(out, "work", times(group.work));
+            }
+            for (key, share) in [("requeue", group.requeue), ("reject", group.reject), ("poison", group.poison)] {
+                if share != 0.0 {
+                    line(out, key, share);
+                }
+            }
+            if group.channels != 1 {
+                line(out, "channels", group.channels);
+            }
+            if !group.also.is_empty() {
+                let names: Vec<String> = group.also.iter().map(|queue| quoted(&self.queues[*queue].name)).collect();
+                line(out, "also", format!("[{}]", names.join(", ")));
+            }
+            self.write_habits(out, &group.habits);
+            self.write_placement(out, group.node);
+        }
+        for group in &self.getters {
+            head(out, "getters", &group.name, group.count, group.queue);
+            declares(out, group.declare);
+            until(out, group.until);
+            line(out, "rate", group.rate);
+            if group.ack == AckMode::Auto {
+                line(out, "ack", quoted("auto"));
+            }
+            self.write_placement(out, group.node);
+        }
+        for group in &self.lockers {
+            head(out, "lockers", &group.name, group.count, group.queue);
+            if group.take == Take::Consume {
+                line(out, "take", quoted("consume"));
+            } else {
+                line(out, "retry", times(group.retry));
+            }
+            line(out, "hold", times(group.hold));
+            self.write_placement(out, group.node);
+        }
+        self.write_subscribers(out);
+    }
+
+    pub(super) fn write_placement(&self, out: &mut String, node: Placement) {
+        if let Placement::At(target) = node {
+            line(out, "node", self.target(&target));
+        }
+    }
+
+    fn write_expect(&self, out: &mut String) {
+        let expect = &self.expect;
+        out.push_str("\n[expect]\n");
+        let names = |set: &std::collections::BTreeSet<super::Invariant>| {
+            list(&set.iter().map(|invariant| invariant.name()).collect::<Vec<_>>())
+        };
+        line(out, "invariants", names(&expect.invariants));
+        if !expect.violated.is_empty() {
+            line(out, "violated", names(&expect.violated));
+        }
+        if !expect.sometimes.is_empty() {
+            line(out, "sometimes", list(&expect.sometimes.iter().map(|what| what.name()).collect::<Vec<_>>()));
+        }
+        let limits = expect.thresholds.iter().map(|one| (one.metric.name(), one.text.clone()));
+        let limits = limits.chain(self.standstill_limit().map(|(text, ..)| (STANDSTILL_MAX, text)));
+        let limits: Vec<String> = limits.map(|(name, text)| format!("{} = {}", quoted(name), quoted(&text))).collect();
+        let findings = self.severities().iter().map(|(name, it)| format!("{name} = {}", quoted(it.name()))).collect();
+        for (key, entries) in [("thresholds", limits), ("findings", findings)] {
+            if !entries.is_empty() {
+                line(out, key, format!("{{ {} }}", entries.join(", ")));
+            }
+        }
+    }
+}
+
+pub(super) fn line(out: &mut String, key: &str, value: impl std::fmt::Display) {
+    let _ = writeln!(out, "{key} = {value}");
+}
+
+/// A string as TOML writes it.
+pub(super) fn quoted(text: &str) -> String {
+    toml::Value::String(text.replace(['\n', '\r'], " ")).to_string()
+}
+
+pub(super) fn list<T: AsRef<str>>(items: &[T]) -> String {
+    format!("[{}]", items.iter().map(|item| quoted(item.as_ref())).collect::<Vec<_>>().join(", "))
+}
+
+/// Texts by their names.
+pub(super) fn table(fields: &BTreeMap<String, String>) -> String {
+    let fields: Vec<String> =
+        fields.iter().map(|(name, value)| format!("{} = {}", quoted(name), quoted(value))).collect();
+    format!("{{ {} }}", fields.join(", "))
+}
+
+fn millis(min: u64, max: u64) -> Spread<Duration> {
+    Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) }
+}
+
+/// A duration without loss, in the largest unit that has it whole.
+pub(crate) fn length(duration: Duration) -> String {
+    let nanos = duration.as_nanos();
+    let units = [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us"), (1, "ns")];
+    let (size, unit) = units.into_iter().find(|(size, _)| nanos.is_multiple_of(*size)).unwrap_or((1, "ns"));
+    format!("{}{unit}", nanos / size)
+}
+
+fn time(duration: Duration) -> String {
+    quoted(&length(duration))
+}
+
+pub(super) fn times(spread: Spread<Duration>) -> String {
+    if spread.min == spread.max {
+        return time(spread.min);
+    }
+    quoted(&format!("{}..{}", length(spread.min), length(spread.max)))
+}
+
+fn sizes(spread: Spread<u64>) -> String {
+    if spread.min == spread.max {
+        return quoted(&format!("{}B", spread.min));
+    }
+    quoted(&format!("{}B..{}B", spread.min, spread.max))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `scenario` without what only the text knows: places.
+    fn placeless(mut scenario: Scenario) -> Scenario {
+        scenario.text.clear();
+        for step in &mut scenario.steps {
+            (step.line, step.span) = (0, 0..0);
+        }
+        scenario
+    }
+
+    fn shipped() -> Vec<(String, Scenario)> {
+        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scenarios");
+        let mut found = Vec::new();
+        let mut folders = vec![std::path::PathBuf::from(root)];
+        while let Some(folder) = folders.pop() {
+            for entry in std::fs::read_dir(folder).expect("the folder is there") {
+                let path = entry.expect("it can be read").path();
+                if path.is_dir() {
+                    folders.push(path);
+                } else if path.extension().is_some_and(|extension| extension == "toml") && !crate::is_policy(&path) {
+                    let text = std::fs::read_to_string(&path).expect("it can be read");
+                    let name = path.display().to_string();
+                    let scenario = Scenario::parse(&name, &text).expect("shipped scenarios are valid");
+                    found.push((name, scenario));
+                }
+            }
+        }
+        found
+    }
+
+    #[test]
+    fn what_is_written_is_read_to_the_same_scenario() {
+        let shipped = shipped();
+        assert!(shipped.len() > 10);
+        for (name, scenario) in shipped {
+            let text = scenario.to_toml();
+            let again = Scenario::parse(&name, &text).unwrap_or_else(|problems| panic!("{text}\n{problems:?}"));
+            // Only what has been drawn is written.
+            assert_eq!(placeless(again), placeless(Scenario { swarm: None, ..scenario }), "{name}");
+        }
+    }
+
+    #[test]
+    fn every_action_is_written_as_it_is_read() {
+        let text = r#"
+version = 1
+name = "actions"
+description = "A \"quoted\" name"
+run = { duration = "60s", client = "native", tick = "500us" }
+cluster = { nodes = 5, backlog = "16KiB", memory = "3MiB" }
+queues = [{ name = "orders", group-size = 5 }]
+publishers = [{ name = "pub", queue = "orders", rate = 0.5, messages = 7, confirms = false, retry = false }]
+[timeline]
+steps = [
+  { at = "1s", partition = { bridge = "n1" }, for = "1500ms" },
+  { at = "2s", partition = { ring = "all" }, for = "1s" },
+  { at = "3s", one-way = { from = "n1", to = ["n2", "n3"] }, for = "1s" },
+  { at = "4s", disk-stall = { node = "all", what = "all" }, for = "1s" },
+  { at = "5s", disk-slow = { node = "n1", sync = "10ms..20ms" }, for = "1s" },
+  { at = "6s", latency = { from = "n1", to = "n2", add = "1ms..2ms" }, for = "1s" },
+  { at = "7s", reorder = { from = "n1", to = "n2", share = 0.25, delay = "3ms" }, for = "1s" },
+  { at = "8s", bandwidth = { from = "n1", to = "n2", rate = "10KiB" }, for = "1s" },
+  { at = "9s", flap = { isolate = "n1", period = "500ms" }, for = "3s" },
+  { at = "10s", rolling-restart = { node = "all" } },
+  { at = "11s", slow-cpu = { node = "n1", poll = "100us" }, for = "1s" },
+  { at = "12s", disk-error = { node = "n1", what = "no-space" }, for = "1s" },
+  { at = "13s", lose-file = { node = "n1", prefix = "wal-" } },
+  { at = "13s", back-up = { node = "n1" } },
+  { at = "13s", restore = { node = "n1" }, for = "1s" },
+  { at = "13s", bit-rot = { node = "n1", bits = 3 }, may-miss = true },
+  { at = "14s", clock-jump = { node = "n1", back = "1234567ns" }, for = "1s" },
+  { at = "15s", clock-drift = { node = "n1", rate = 0.9 }, for = "1s" },
+  { at = "16s", clock-freeze = { node = "n1", what = "wall" }, for = "1s" },
+  { at = "17s", slow-consumer = { client = "pub", poll = "1ms" }, for = "1s" },
+  { at = "18s", client-crash = { client = "pub" }, for = "1s" },
+  { at = "19s", churn = { client = "pub", every = "300ms" }, for = "1s" },
+  { at = "19s", channel-close = { client = "pub", every = "300ms" }, for = "1s" },
+  { at = "19s", channel-close = { client = "pub", every = "300ms", how = "error" }, for = "1s" },
+  { at = "19s", ignore-flow = { client = "pub" }, for = "1s" },
+  { at = "20s", reset = { client = "pub" } },
+  { at = "21s", wipe = { node = "n2" }, for = "1s" },
+  { at = "22s", restart = { node = "n2" } },
+  { at = "23s", heal = "all" },
+  { at = "24s", transfer-leader = { queue = "orders", to = "n2" } },
+  { at = "25s", grow = { queue = "orders", node = "any" }, may-miss = true },
+  { after = { confirmed = 10 }, delay = "1ms..2ms", pause = { node = "n1" }, for = "1s" },
+  { when = "leader-changed:orders", pause = { node = "n1" }, for = "1s" },
+  { when = "down:any", pause = { node = "n1" }, for = "1s" },
+  { at = "1s", every = "2s..3s", until = "40s", pause = { node = "n1" }, for = "1s" },
+  { every = "5s", count = 3, pause = { node = "n1" }, for = "1s" },
+]
+[expect]
+invariants = ["durability"]
+sometimes = ["leader-changed"]
+thresholds = { "confirm.p99" = "< 400ms" }
+[repro]
+violates = "durability"
+trace = "0123456789abcdef"
+text-hash = "fedcba9876543210"
+"#;
+        let scenario = Scenario::parse("actions.toml", text).expect("the scenario is valid");
+        let written = scenario.to_toml();
+        let again =
+            Scenario::parse("actions.toml", &written).unwrap_or_else(|problems| panic!("{written}{problems:?}"));
+        assert_eq!(placeless(again), placeless(scenario));
+    }
+
+    #[test]
+    fn durations_are_written_in_the_largest_unit_that_has_them_whole() {
+        let written =
+            [5_000_000_000, 1_500_000_000, 250_000, 1_234_567].map(|nanos| length(Duration::from_nanos(nanos)));
+        assert_eq!(written, ["5s", "1500ms", "250us", "1234567ns"]);
+    }
+}

@@ -1,0 +1,231 @@
+//! What earlier runs measured, in a file. [`super::comparison`] holds later ones against it.
+//!
+//! Virtual time has no noise: with the same program, every metric of a seed is the same to the nanosecond.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_reports::{Quantiles, RunRecord};
+use serde::{Deserialize, Serialize};
+
+use crate::results::text_hash;
+
+/// The version of [`Baseline`]'s shape.
+pub const BASELINE_VERSION: u32 = 1;
+
+/// Moves smaller than this are never regressions: one usual tick of virtual time.
+const SLACK_NS: f64 = 1_000_000.0;
+/// … and one message.
+const SLACK_MESSAGES: f64 = 1.0;
+
+/// Something measured in every run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BaselineMetric {
+    pub name: &'static str,
+    /// Nanoseconds; messages if not.
+    pub is_time: bool,
+    /// Whether more of it is better.
+    pub more_is_better: bool,
+}
+
+const fn time(name: &'static str) -> BaselineMetric {
+    BaselineMetric { name, is_time: true, more_is_better: false }
+}
+
+const fn messages(name: &'static str, more_is_better: bool) -> BaselineMetric {
+    BaselineMetric { name, is_time: false, more_is_better }
+}
+
+pub const METRICS: [BaselineMetric; 10] = [
+    time("confirm.p50"),
+    time("confirm.p99"),
+    time("end-to-end.p50"),
+    time("end-to-end.p99"),
+    time("unavailable.max"),
+    time("recovery.max"),
+    messages("messages.confirmed", true),
+    messages("messages.nacked", false),
+    messages("messages.unknown", false),
+    messages("messages.redelivered", false),
+];
+
+/// Nanoseconds or messages, by metric.
+pub(super) type Metrics = BTreeMap<String, u64>;
+
+/// What was measured in a run; what there was nothing of is left out.
+fn measure(record: &RunRecord) -> Metrics {
+    let latency = &record.latency;
+    let of = |quantiles: Option<Quantiles>, pick: fn(Quantiles) -> u64| quantiles.map(pick);
+    let messages = &record.messages;
+    let values = [
+        of(latency.confirm, |quantiles| quantiles.p50_ns),
+        of(latency.confirm, |quantiles| quantiles.p99_ns),
+        of(latency.end_to_end, |quantiles| quantiles.p50_ns),
+        of(latency.end_to_end, |quantiles| quantiles.p99_ns),
+        latency.confirm.map(|_| latency.unavailable_max_ns),
+        latency.confirm.filter(|_| latency.recovery_measured).map(|_| latency.recovery_max_ns),
+        Some(messages.confirmed),
+        Some(messages.nacked),
+        Some(messages.unknown),
+        Some(messages.redelivered),
+    ];
+    METRICS.iter().zip(values).filter_map(|(metric, value)| Some((metric.name.to_owned(), value?))).collect()
+}
+
+/// What earlier runs measured.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Baseline {
+    pub version: u32,
+    /// The program that made the runs.
+    pub build: String,
+    pub runs: Vec<BaselineRun>,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BaselineRun {
+    pub scenario: String,
+    /// Of the scenario's text: another text is another scenario.
+    pub text_hash: String,
+    pub seed: u64,
+    pub metrics: Metrics,
+}
+
+impl BaselineRun {
+    pub(super) fn of(record: &RunRecord) -> Self {
+        Self {
+            scenario: record.scenario.name.clone(),
+            text_hash: text_hash(&record.scenario.text),
+            seed: record.seed,
+            metrics: measure(record),
+        }
+    }
+
+    fn name(&self) -> String {
+        format!("{} seed {}", self.scenario, self.seed)
+    }
+}
+
+impl Baseline {
+    pub fn of(build: &str, records: &[RunRecord]) -> Self {
+        let mut runs: Vec<BaselineRun> = records.iter().map(BaselineRun::of).collect();
+        runs.sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
+        Self { version: BASELINE_VERSION, build: build.to_owned(), runs }
+    }
+
+    /// Whether the text is a baseline, if perhaps one that must be saved anew.
+    pub fn is_one(text: &str) -> bool {
+        serde_json::from_str::<Self>(text).is_ok()
+    }
+
+    /// # Errors
+    /// What is wrong with the text.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let baseline: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        if baseline.version != BASELINE_VERSION {
+            return Err(format!("version {} is not known: save it anew", baseline.version));
+        }
+        let mut seen = BTreeSet::new();
+        for run in &baseline.runs {
+            let name = run.name();
+            if !seen.insert((run.scenario.as_str(), run.text_hash.as_str(), run.seed)) {
+                return Err(format!("{name} stands twice, perhaps after a merge of two branches: save it anew"));
+            }
+            let known = |metric: &String| METRICS.iter().any(|known| known.name == metric);
+            if let Some(metric) = run.metrics.keys().find(|metric| !known(metric)) {
+                return Err(format!("`{metric}` of {name} is no metric: save it anew"));
+            }
+        }
+        Ok(baseline)
+    }
+
+    /// JSON with one line per run, so that a diff shows which moved.
+    pub fn render(&self) -> String {
+        let line = |run: &BaselineRun| serde_json::to_string(run).expect("a run is JSON");
+        let lines: Vec<String> = self.runs.iter().map(line).collect();
+        let build = serde_json::Value::from(self.build.as_str());
+        let version = self.version;
+        format!("{{\"version\":{version},\"build\":{build},\"runs\":[\n{}\n]}}\n", lines.join(",\n"))
+    }
+}
+
+/// By which share a metric may be worse.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Tolerance {
+    pub usual: f64,
+    pub by_metric: BTreeMap<String, f64>,
+}
+
+impl Default for Tolerance {
+    fn default() -> Self {
+        Self { usual: 0.1, by_metric: BTreeMap::new() }
+    }
+}
+
+impl Tolerance {
+    pub(super) fn of(&self, metric: &str) -> f64 {
+        self.by_metric.get(metric).copied().unwrap_or(self.usual)
+    }
+}
+
+/// `5%` as 0.05.
+///
+/// # Errors
+/// How to write it.
+pub fn share(text: &str) -> Result<f64, String> {
+    let number = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
+    match number {
+        Some(number) if number.is_finite() && number >= 0.0 => Ok(number / 100.0),
+        _ => Err("write it like `5%`".to_owned()),
+    }
+}
+
+impl BaselineMetric {
+    /// Moves that are smaller are never regressions.
+    pub(super) fn slack(self) -> f64 {
+        if self.is_time { SLACK_NS } else { SLACK_MESSAGES }
+    }
+
+    pub(super) fn text(self, value: f64) -> String {
+        if self.is_time {
+            format!("{:.1?}", std::time::Duration::from_nanos(value.round() as u64))
+        } else {
+            format!("{value:.1}")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shares_are_per_cent() {
+        assert_eq!(share("5%"), Ok(0.05));
+        assert_eq!(share("0 %"), Ok(0.0));
+        assert!(share("5").is_err() && share("-1%").is_err() && share("%").is_err());
+    }
+
+    #[test]
+    fn a_baseline_survives_its_file() {
+        let metrics = [("confirm.p50".to_owned(), 7)].into();
+        let run = BaselineRun { scenario: "a".into(), text_hash: "b".into(), seed: 3, metrics };
+        let runs = vec![run.clone(), BaselineRun { seed: 4, ..run }];
+        let baseline = Baseline { version: BASELINE_VERSION, build: "ferret \"x\"".into(), runs };
+        let text = baseline.render();
+        assert_eq!(Baseline::parse(&text), Ok(baseline));
+        assert_eq!(text.lines().count(), 4, "{text}");
+    }
+
+    #[test]
+    fn a_baseline_with_a_run_twice_or_an_unknown_metric_is_refused() {
+        let line = |metric: &str| format!(r#"{{"scenario":"a","text_hash":"b","seed":3,"metrics":{{"{metric}":7}}}}"#);
+        let parsed = |lines: &[String]| {
+            let runs = lines.join(",");
+            Baseline::parse(&format!(r#"{{"version":{BASELINE_VERSION},"build":"x","runs":[{runs}]}}"#))
+        };
+        assert!(parsed(&[line("confirm.p99")]).is_ok());
+        let twice = parsed(&[line("confirm.p99"), line("confirm.p50")]).expect_err("it stands twice");
+        assert!(twice.starts_with("a seed 3 stands twice"), "{twice}");
+        let unknown = parsed(&[line("confirm.p98")]).expect_err("there is no such metric");
+        assert!(unknown.starts_with("`confirm.p98` of a seed 3"), "{unknown}");
+    }
+}

@@ -1,0 +1,386 @@
+//! Runs against those of a baseline: not seed by seed, but what all seeds of a scenario measured, then and now.
+//!
+//! A change that is none for users shifts what chance meets in each seed, and other seeds meet other things anyway. So
+//! a metric is worse only if its mean is, beyond what is tolerated, and if the values themselves say that it is no
+//! chance. Where they are too few to say so, more seeds are asked for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ferret_reports::{MetricMove, RunRecord, Verdict};
+
+use super::{
+    baseline::{Baseline, BaselineMetric, BaselineRun, METRICS, Tolerance},
+    rank_sum::{chance_of_greater, least_chance},
+};
+use crate::results::text_hash;
+
+/// A change is sure if chance alone would show it once in a thousand comparisons.
+const CHANCE_MAX: f64 = 0.001;
+/// What chance shows once in a hundred times is worth a closer look.
+const SUSPICIOUS: f64 = 0.01;
+
+/// What came of a comparison.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Comparison {
+    /// Runs of scenarios that the baseline knows.
+    pub compared: usize,
+    /// What differs, regressions first, then by size.
+    pub moves: Vec<MetricMove>,
+    /// Scenarios of which something looks worse, by chance or not: there are too few seeds to be sure.
+    pub open: Vec<Open>,
+    /// Scenarios that the baseline does not know: they are new, or their text is.
+    pub unknown: Vec<String>,
+    /// Scenarios that only the baseline has.
+    pub absent: Vec<String>,
+    /// Scenarios of which something was measured in all seeds once, and in none the other time, and what.
+    pub one_sided: Vec<String>,
+}
+
+/// A scenario of which more seeds are needed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Open {
+    pub scenario: String,
+    /// Of its text, as the baseline has it.
+    pub text_hash: String,
+    /// So many seeds would be enough to be sure; `None` if the baseline has too few for any number.
+    pub seeds: Option<usize>,
+}
+
+/// No more seeds of one scenario are worth their time.
+const SEEDS_MAX: usize = 48;
+
+impl Comparison {
+    /// What is compared with nothing proves nothing, and what is not made hides what it would show.
+    pub fn verdict(&self) -> Verdict {
+        if self.moves.iter().any(|one| one.regression) {
+            Verdict::Regression
+        } else if self.compared == 0
+            || !self.open.is_empty()
+            || [&self.unknown, &self.absent, &self.one_sided].iter().any(|scenarios| !scenarios.is_empty())
+        {
+            Verdict::Vacuous
+        } else {
+            Verdict::Pass
+        }
+    }
+
+    pub fn finding(&self) -> String {
+        let worse = self.moves.iter().filter(|one| one.regression).count();
+        let compared = some(self.compared, "run");
+        let mut text = match (worse, self.moves.len()) {
+            (0, 0) => format!("{compared} compared, nothing moved"),
+            (0, moved) => format!("{compared} compared, {} moved, none too much for sure", some(moved, "metric")),
+            (worse, moved) => format!("{compared} compared, {} moved, {worse} too much", some(moved, "metric")),
+        };
+        let open: Vec<String> = self.open.iter().map(|open| open.scenario.clone()).collect();
+        if worse == 0
+            && let Some(first) = told(&open)
+        {
+            let next = match self.open.iter().filter_map(|open| open.seeds).max() {
+                Some(seeds) => format!("make {seeds} of each scenario"),
+                None => "save the baseline anew, of ten seeds".to_owned(),
+            };
+            text += &format!("; {first} may be worse, and there are too few seeds to be sure: {next}");
+        }
+        if let Some(first) = told(&self.absent) {
+            text += &format!("; {first} of the baseline was not run");
+        }
+        if let Some(first) = told(&self.one_sided) {
+            text += &format!("; {first}");
+        }
+        if let Some(first) = told(&self.unknown) {
+            text += &format!("; {first} is not in the baseline: save it anew");
+        }
+        text
+    }
+}
+
+/// `1 run`, `3 runs`.
+fn some(count: usize, what: &str) -> String {
+    if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
+}
+
+/// The first, and how many more there are.
+fn told(names: &[String]) -> Option<String> {
+    let (first, rest) = names.split_first()?;
+    Some(if rest.is_empty() { first.clone() } else { format!("{first} (and {} more)", rest.len()) })
+}
+
+/// Compares what is measured in `records` with the baseline.
+pub fn compare(baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Comparison {
+    let known = KnownTexts::of(baseline);
+    compare_runs(baseline, &records.iter().map(|record| known.measured(record)).collect::<Vec<_>>(), tolerance)
+}
+
+/// The scenarios of a baseline, by name and hash of their texts.
+pub struct KnownTexts<'a>(BTreeSet<(&'a str, &'a str)>);
+
+impl<'a> KnownTexts<'a> {
+    pub fn of(baseline: &'a Baseline) -> Self {
+        Self(baseline.runs.iter().map(|run| (run.scenario.as_str(), run.text_hash.as_str())).collect())
+    }
+
+    /// The hash that the baseline knows the text by, or would.
+    pub fn hash(&self, scenario: &str, text: &str) -> String {
+        let hash = text_hash(text);
+        if self.0.contains(&(scenario, hash.as_str())) {
+            return hash;
+        }
+        // Earlier versions took the line ends of Windows for a part of the text.
+        let windows = text_hash(&text.replace('\n', "\r\n"));
+        if self.0.contains(&(scenario, windows.as_str())) { windows } else { hash }
+    }
+
+    /// What a run measured.
+    pub fn measured(&self, record: &RunRecord) -> BaselineRun {
+        let text_hash = self.hash(&record.scenario.name, &record.scenario.text);
+        BaselineRun { text_hash, ..BaselineRun::of(record) }
+    }
+}
+
+/// Compares runs with the baseline.
+pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Tolerance) -> Comparison {
+    let mut known: BTreeMap<(&str, &str), Vec<&BaselineRun>> = BTreeMap::new();
+    for run in &baseline.runs {
+        known.entry((&run.scenario, &run.text_hash)).or_default().push(run);
+    }
+    let mut made: BTreeMap<(&str, &str), Vec<&BaselineRun>> = BTreeMap::new();
+    for run in runs {
+        made.entry((&run.scenario, &run.text_hash)).or_default().push(run);
+    }
+    let mut comparison = Comparison::default();
+    for ((scenario, hash), now) in &made {
+        let Some(was) = known.get(&(*scenario, *hash)) else {
+            comparison.unknown.push((*scenario).to_owned());
+            continue;
+        };
+        comparison.compared += now.len();
+        comparison.one_sided.extend(one_sided(scenario, was, now));
+        let mut open: Option<Open> = None;
+        for metric in METRICS {
+            let Some(found) = (Samples { metric, was, now }).compare(scenario, tolerance.of(metric.name)) else {
+                continue;
+            };
+            if let Some(seeds) = found.needs {
+                let most = open.take().map_or(seeds, |open| open.seeds.max(seeds));
+                open = Some(Open { scenario: (*scenario).to_owned(), text_hash: (*hash).to_owned(), seeds: most });
+            }
+            comparison.moves.push(found.moved);
+        }
+        comparison.open.extend(open);
+    }
+    let ran: BTreeSet<&str> = made.keys().map(|(scenario, _)| *scenario).collect();
+    let absent: BTreeSet<&str> =
+        known.keys().map(|(scenario, _)| *scenario).filter(|name| !ran.contains(name)).collect();
+    comparison.absent = absent.into_iter().map(str::to_owned).collect();
+    let size = |one: &MetricMove| one.change_percent.map_or(f64::INFINITY, f64::abs);
+    comparison
+        .moves
+        .sort_by(|one, other| other.regression.cmp(&one.regression).then_with(|| size(other).total_cmp(&size(one))));
+    comparison
+}
+
+/// The first metric that all seeds had, and now none has, or the other way round: there is nothing to measure any more,
+/// or somebody took it out of the file. Where it cannot be compared, nothing moved is no finding.
+fn one_sided(scenario: &str, was: &[&BaselineRun], now: &[&BaselineRun]) -> Option<String> {
+    let all = |runs: &[&BaselineRun], metric| runs.iter().all(|run| run.metrics.contains_key(metric));
+    let none = |runs: &[&BaselineRun], metric| runs.iter().all(|run| !run.metrics.contains_key(metric));
+    METRICS.iter().find_map(|BaselineMetric { name, .. }| {
+        if all(was, *name) && none(now, *name) {
+            Some(format!("{scenario} has no {name} any more"))
+        } else if none(was, *name) && all(now, *name) {
+            Some(format!("{scenario} had no {name}"))
+        } else {
+            None
+        }
+    })
+}
+
+/// One metric of one scenario, then and now.
+struct Samples<'a> {
+    metric: BaselineMetric,
+    was: &'a [&'a BaselineRun],
+    now: &'a [&'a BaselineRun],
+}
+
+struct Found {
+    moved: MetricMove,
+    /// It looks worse, and only more seeds can tell: how many, if any number can.
+    needs: Option<Option<usize>>,
+}
+
+impl Samples<'_> {
+    /// `None` if it did not move: the seeds that both have measured the same, and the others differ no more than by
+    /// chance.
+    fn compare(&self, scenario: &str, tolerance: f64) -> Option<Found> {
+        let metric = self.metric;
+        let values = |runs: &[&BaselineRun]| -> Vec<(u64, f64)> {
+            let value = |run: &&BaselineRun| Some((run.seed, *run.metrics.get(metric.name)? as f64));
+            runs.iter().filter_map(value).collect()
+        };
+        let (was, now) = (values(self.was), values(self.now));
+        if was.is_empty() || now.is_empty() {
+            return None;
+        }
+        let before: BTreeMap<u64, f64> = was.iter().copied().collect();
+        let differs = now.iter().any(|(seed, value)| before.get(seed).is_some_and(|before| before != value));
+        if !differs && now.iter().all(|(seed, _)| before.contains_key(seed)) {
+            return None;
+        }
+        // From here on, more is worse.
+        let bad = |value: f64| if metric.more_is_better { -value } else { value };
+        let bad_ones = |values: &[(u64, f64)]| values.iter().map(|(_, value)| bad(*value)).collect::<Vec<_>>();
+        let tolerated = |value: f64| bad(value) + value * tolerance + metric.slack();
+        let limits: Vec<f64> = was.iter().map(|(_, value)| tolerated(*value)).collect();
+        let mean = |values: &[(u64, f64)]| values.iter().map(|(_, value)| value).sum::<f64>() / values.len() as f64;
+        let (mean_was, mean_now) = (mean(&was), mean(&now));
+        let is_worse = bad(mean_now) > tolerated(mean_was);
+        let chance = if is_worse {
+            chance_of_greater(&limits, &bad_ones(&now))
+        } else {
+            let (was, now) = (bad_ones(&was), bad_ones(&now));
+            // In either direction.
+            (2.0 * chance_of_greater(&was, &now).min(chance_of_greater(&now, &was))).min(1.0)
+        };
+        let least = least_chance(was.len(), now.len());
+        let suspicious = is_worse && chance <= least.max(SUSPICIOUS) * (1.0 + 1e-9);
+        if !differs && !suspicious && chance > CHANCE_MAX {
+            return None;
+        }
+        let worst = now.iter().max_by(|one, other| bad(one.1).total_cmp(&bad(other.1)));
+        let moved = MetricMove {
+            scenario: scenario.to_owned(),
+            metric: metric.name.to_owned(),
+            seeds: now.len() as u64,
+            baseline_seeds: was.len() as u64,
+            was: mean_was,
+            now: mean_now,
+            was_text: metric.text(mean_was),
+            now_text: metric.text(mean_now),
+            change_percent: (mean_was > 0.0).then(|| (mean_now - mean_was) / mean_was * 100.0),
+            regression: is_worse && chance <= CHANCE_MAX,
+            sure_percent: (1.0 - chance) * 100.0,
+            worst_seed: worst.filter(|_| bad(mean_now) > bad(mean_was)).map(|(seed, _)| *seed),
+        };
+        let needs = (suspicious && least > CHANCE_MAX).then(|| {
+            let enough = |seeds: &usize| least_chance(was.len(), *seeds) <= CHANCE_MAX;
+            (now.len() + 1..=SEEDS_MAX).find(enough)
+        });
+        Some(Found { moved, needs })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::gate::baseline::BASELINE_VERSION;
+
+    const MS: u64 = 1_000_000;
+
+    fn runs(metric: &str, seeds: impl IntoIterator<Item = (u64, u64)>) -> Vec<BaselineRun> {
+        let run = |(seed, value)| BaselineRun {
+            scenario: "s".into(),
+            text_hash: "t".into(),
+            seed,
+            metrics: [(metric.to_owned(), value)].into(),
+        };
+        seeds.into_iter().map(run).collect()
+    }
+
+    fn compared(metric: &str, was: &[(u64, u64)], now: &[(u64, u64)], tolerance: f64) -> Comparison {
+        let runs_of = |seeds: &[(u64, u64)]| runs(metric, seeds.iter().copied());
+        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: runs_of(was) };
+        compare_runs(&baseline, &runs_of(now), &Tolerance { usual: tolerance, ..Tolerance::default() })
+    }
+
+    fn seeds(from: u64, count: u64, value: impl Fn(u64) -> u64) -> Vec<(u64, u64)> {
+        (from..from + count).map(|seed| (seed, value(seed))).collect()
+    }
+
+    #[test]
+    fn the_same_runs_did_not_move_and_one_of_many_that_did_is_told() {
+        let was = seeds(1, 10, |seed| seed * MS);
+        assert_eq!(compared("confirm.p99", &was, &was[..2], 0.0).finding(), "2 runs compared, nothing moved");
+        let now = [(1, MS), (2, 3 * MS)];
+        let told = compared("confirm.p99", &was, &now, 0.5);
+        assert_eq!((told.moves.len(), told.verdict()), (1, Verdict::Pass), "{told:?}");
+    }
+
+    #[test]
+    fn worse_beyond_the_tolerance_in_enough_seeds_is_a_regression_and_near_twins_are_none() {
+        let was = seeds(1, 10, |seed| (100 + seed) * MS);
+        let verdict = |now: &[(u64, u64)], tolerance| compared("confirm.p99", &was, now, tolerance).verdict();
+        let slower = seeds(1, 10, |seed| (130 + seed) * MS);
+        assert_eq!(verdict(&slower, 0.1), Verdict::Regression);
+        assert_eq!(verdict(&slower, 0.5), Verdict::Pass, "that much is tolerated");
+        assert_eq!(verdict(&seeds(1, 10, |_| MS), 0.0), Verdict::Pass, "better");
+        // One seed in ten moves the mean, and is chance for all that anybody knows.
+        let once = seeds(1, 10, |seed| if seed == 3 { 5000 * MS } else { (100 + seed) * MS });
+        assert_eq!(verdict(&once, 0.1), Verdict::Pass);
+        // More confirms are better.
+        let confirmed = seeds(1, 10, |seed| 1000 + seed);
+        let now = |value| compared("messages.confirmed", &confirmed, &seeds(1, 10, |_| value), 0.1).verdict();
+        assert_eq!((now(800), now(950), now(2000)), (Verdict::Regression, Verdict::Pass, Verdict::Pass));
+        // From nothing to something has no per cent.
+        let unknown = compared("messages.unknown", &seeds(1, 10, |_| 0), &seeds(1, 10, |_| 9), 0.1);
+        assert_eq!((unknown.verdict(), unknown.moves[0].change_percent), (Verdict::Regression, None));
+    }
+
+    #[test]
+    fn what_other_seeds_meet_as_well_is_no_regression() {
+        // Half of the seeds have redeliveries: 0 or 100, by chance.
+        let by_chance = |seed: u64| if seed.count_ones().is_multiple_of(2) { 100 } else { 0 };
+        let was = seeds(1, 10, by_chance);
+        for first in (11..200).step_by(2) {
+            let told = compared("messages.redelivered", &was, &seeds(first, 2, by_chance), 0.5);
+            assert_eq!(told.verdict(), Verdict::Pass, "{first}: {told:?}");
+        }
+        assert_eq!(
+            compared("messages.redelivered", &was, &seeds(11, 10, |_| 300), 0.5).verdict(),
+            Verdict::Regression,
+            "that is more than any of them had"
+        );
+    }
+
+    #[test]
+    fn too_few_seeds_to_be_sure_are_no_pass_and_it_is_said_how_many_would_do() {
+        let few = |was| compared("confirm.p99", &seeds(1, was, |_| 100 * MS), &seeds(1, 2, |_| 300 * MS), 0.1);
+        for (was, enough) in [(10, Some(4)), (3, Some(17)), (2, Some(44)), (1, None)] {
+            let told = few(was);
+            assert_eq!(told.open, [Open { scenario: "s".into(), text_hash: "t".into(), seeds: enough }], "{was}");
+            assert_eq!(told.verdict(), Verdict::Vacuous);
+            let sure = enough.map(|enough| seeds(1, enough as u64, |_| 300 * MS));
+            let sure = sure.map(|now| compared("confirm.p99", &seeds(1, was, |_| 100 * MS), &now, 0.1).verdict());
+            assert_eq!(sure, enough.map(|_| Verdict::Regression), "{was}");
+        }
+        assert!(few(10).finding().contains("s may be worse, and there are too few seeds to be sure: make 4"));
+    }
+
+    #[test]
+    fn a_scenario_that_only_one_has_is_told_and_is_no_pass() {
+        let was = runs("confirm.p99", [(1, 5)]);
+        let baseline = Baseline { version: BASELINE_VERSION, build: String::new(), runs: was.clone() };
+        let told = |scenario: &str, hash: &str| {
+            let run = BaselineRun { scenario: scenario.into(), text_hash: hash.into(), ..was[0].clone() };
+            let told = compare_runs(&baseline, &[run], &Tolerance::default());
+            assert_eq!(told.verdict(), Verdict::Vacuous);
+            (told.unknown, told.absent)
+        };
+        assert_eq!(told("other", "t"), (vec!["other".to_owned()], vec!["s".to_owned()]));
+        assert_eq!(told("s", "edited"), (vec!["s".to_owned()], vec![]), "told once, not from both sides");
+        assert_eq!(Comparison::default().verdict(), Verdict::Vacuous);
+    }
+
+    #[test]
+    fn what_was_measured_in_all_seeds_once_and_now_in_none_is_told() {
+        let (with, without) = (runs("confirm.p50", [(1, 7), (2, 7)]), runs("confirm.p99", [(1, 7), (2, 7)]));
+        let both = |one: &[BaselineRun], other: &[BaselineRun]| {
+            one_sided("s", &one.iter().collect::<Vec<_>>(), &other.iter().collect::<Vec<_>>())
+        };
+        assert_eq!(both(&with, &with), None);
+        assert_eq!(both(&with, &without).as_deref(), Some("s has no confirm.p50 any more"));
+        assert_eq!(both(&without, &with).as_deref(), Some("s had no confirm.p50"));
+        let some = [with[0].clone(), without[1].clone()];
+        assert_eq!(both(&with, &some), None, "some seeds have nothing to measure");
+    }
+}

@@ -1,0 +1,4 @@
+//! Text for users: errors that point into a file, and safe display of untrusted text.
+
+pub mod problem;
+pub mod visible;

@@ -1,0 +1,150 @@
+//! The bodies of the workload's messages: they name the message and vouch for themselves.
+//!
+//! A body is one line of text, `ferret <publisher> <sequence> <attempt> <check>`, padded with dots to the size that
+//! the scenario asks for. The check covers the whole body, so that a truncated or mixed-up one does not parse.
+//!
+//! A body that begins with `ferret+` says that its message was sent with properties and headers, which follow from its
+//! name: they must arrive as they were sent, beside headers that the broker adds (`x-…`).
+
+use amq_protocol::{
+    protocol::BasicProperties,
+    types::{AMQPValue, FieldTable, LongString},
+};
+use ferret_history::{ClientId, MessageId};
+pub use ferret_scenario::BODY_BYTES_MIN;
+use xxhash_rust::xxh3::xxh3_64;
+
+const PLAIN: &str = "ferret";
+const WITH_PROPERTIES: &str = "ferret+";
+
+/// The properties of a message that has no others.
+pub fn persistent() -> BasicProperties {
+    BasicProperties::default().with_delivery_mode(2)
+}
+
+/// The body of `message`, `size` bytes long (at least as many as the name needs).
+pub fn encode(message: MessageId, size: usize) -> Vec<u8> {
+    encode_as(PLAIN, message, size)
+}
+
+/// The same, with properties that must arrive with it.
+pub fn encode_with_properties(message: MessageId, size: usize) -> (BasicProperties, Vec<u8>) {
+    (properties(message), encode_as(WITH_PROPERTIES, message, size))
+}
+
+/// Whether a message's properties are those that its body says it was sent with, and show no blind copies.
+pub fn has_its_properties(body: &[u8], received: &BasicProperties) -> bool {
+    if received.headers().as_ref().is_some_and(|headers| headers.contains_key("BCC")) {
+        return false;
+    }
+    if !body.starts_with(WITH_PROPERTIES.as_bytes()) {
+        return true;
+    }
+    let Some(message) = decode(body) else { return false };
+    let mut headers = FieldTable::default();
+    for (name, value) in received.headers().iter().flat_map(|headers| headers.inner()) {
+        if !name.as_str().starts_with("x-") {
+            headers.insert(name.clone(), value.clone());
+        }
+    }
+    received.clone().with_headers(headers) == properties(message)
+}
+
+/// One value of each kind, all different from message to message.
+fn properties(message: MessageId) -> BasicProperties {
+    let MessageId { publisher, sequence, attempt } = message;
+    let mut inner = FieldTable::default();
+    inner.insert("attempt".into(), AMQPValue::LongUInt(attempt));
+    inner.insert("first".into(), AMQPValue::Boolean(attempt == 1));
+    let mut headers = FieldTable::default();
+    headers.insert("sequence".into(), AMQPValue::LongLongInt(sequence.cast_signed()));
+    headers.insert("publisher".into(), AMQPValue::LongString(LongString::from(format!("client {}", publisher.0))));
+    headers.insert("inner".into(), AMQPValue::FieldTable(inner));
+    persistent()
+        .with_content_type("text/plain".into())
+        .with_content_encoding("utf-8".into())
+        // A quorum queue reorders messages with a priority above 4.
+        .with_priority((sequence % 5) as u8)
+        .with_correlation_id(format!("{}/{sequence}", publisher.0).into())
+        .with_reply_to("replies".into())
+        .with_message_id(format!("{sequence}.{attempt}").into())
+        .with_timestamp(1_700_000_000 + sequence)
+        .with_type("order".into())
+        .with_app_id("ferret".into())
+        .with_headers(headers)
+}
+
+fn encode_as(kind: &str, message: MessageId, size: usize) -> Vec<u8> {
+    let name = format!("{kind} {} {} {}", message.publisher.0, message.sequence, message.attempt);
+    let mut body = Vec::with_capacity(size.max(BODY_BYTES_MIN));
+    body.extend_from_slice(name.as_bytes());
+    body.extend_from_slice(b" ________________ ");
+    let check_at = name.len() + 1;
+    body.resize(body.len().max(size), b'.');
+    let check = format!("{:016x}", xxh3_64(&body));
+    body[check_at..check_at + 16].copy_from_slice(check.as_bytes());
+    body
+}
+
+/// The message that a body names; `None` if it is not, byte for byte, one that [`encode`] makes.
+pub fn decode(body: &[u8]) -> Option<MessageId> {
+    let head = std::str::from_utf8(&body[..body.len().min(BODY_BYTES_MIN)]).ok()?;
+    let mut words = head.split(' ');
+    let kind = [PLAIN, WITH_PROPERTIES].into_iter().find(|kind| head.split(' ').next() == Some(kind))?;
+    words.next()?;
+    let message = MessageId {
+        publisher: ClientId(words.next()?.parse().ok()?),
+        sequence: words.next()?.parse().ok()?,
+        attempt: words.next()?.parse().ok()?,
+    };
+    (encode_as(kind, message, body.len()) == body).then_some(message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MESSAGE: MessageId = MessageId { publisher: ClientId(3), sequence: 417, attempt: 2 };
+
+    #[test]
+    fn the_longest_name_has_room_in_the_shortest_body() {
+        // A thousand machines, the most messages that a publisher can be asked for, and as many attempts.
+        let message = MessageId { publisher: ClientId(999), sequence: 1_000_000_000, attempt: 1_000_000_000 };
+        let (_, body) = encode_with_properties(message, BODY_BYTES_MIN);
+        assert_eq!(body.len(), BODY_BYTES_MIN);
+        assert_eq!(decode(&body), Some(message));
+    }
+
+    #[test]
+    fn a_body_names_its_message_at_any_size() {
+        for size in [0, BODY_BYTES_MIN, 1024] {
+            assert_eq!(decode(&encode(MESSAGE, size)), Some(MESSAGE));
+        }
+    }
+
+    #[test]
+    fn a_body_that_lost_or_changed_a_byte_does_not_parse() {
+        let body = encode(MESSAGE, 1024);
+        assert_eq!(decode(&body[..1023]), None);
+        for at in [0, 9, 30, 1000] {
+            let mut changed = body.clone();
+            changed[at] ^= 1;
+            assert_eq!(decode(&changed), None);
+        }
+        assert_eq!(decode(b""), None);
+    }
+
+    #[test]
+    fn properties_must_arrive_as_they_were_sent_beside_what_the_broker_adds() {
+        let (sent, body) = encode_with_properties(MESSAGE, 128);
+        assert_eq!(decode(&body), Some(MESSAGE));
+        let mut headers = sent.headers().clone().expect("it has headers");
+        headers.insert("x-delivery-count".into(), AMQPValue::LongLongInt(2));
+        assert!(has_its_properties(&body, &sent.clone().with_headers(headers.clone())));
+        headers.insert("sequence".into(), AMQPValue::LongLongInt(0));
+        assert!(!has_its_properties(&body, &sent.clone().with_headers(headers)));
+        assert!(!has_its_properties(&body, &sent.with_priority(9)));
+        assert!(!has_its_properties(&body, &persistent()));
+        assert!(has_its_properties(&encode(MESSAGE, 128), &persistent()));
+    }
+}

@@ -1,0 +1,388 @@
+//! A consumer with manual acks and a prefetch: takes, works, settles.
+//!
+//! By habit it may ack several deliveries at once, out of order or in transactions, publish what it receives to another
+//! queue on the same channel before it acks, cancel its consumer, give back what it holds and consume again, and end
+//! its connection and come again: in order, right behind an ack of all that it has, or without a word.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    mem,
+    rc::Rc,
+    time::Duration,
+};
+
+use ferret_history::{ChannelId, EventKind, MessageId, PublishOutcome, QueueId, Settle};
+use ferret_scenario::{Habits, Leave, OnCancel, Spread};
+use rand::RngExt;
+use rand_pcg::Pcg64;
+use warren_platform::Platform;
+
+use super::{
+    Floor, OpenChannel, PHASE_POLL, Phase, RECONNECT_PAUSE, Role, beside, body, delivery,
+    letters::is_poison,
+    link::{Incoming, Link, LinkEvent, Route},
+    publisher::{Outstanding, Waiting},
+};
+
+/// Deliveries that are to be acked together wait at most so long for each other.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(100);
+/// From the end of a cancelled consumer to the next one.
+const CANCELLED_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Clone)]
+pub struct ConsumerPlan {
+    pub role: Role,
+    /// Deliveries count as settled when sent; the client never acks.
+    pub no_ack: bool,
+    /// From delivery to settle.
+    pub work: Spread<Duration>,
+    /// Share of first deliveries that are sent back, 0 to 1.
+    pub requeue: f64,
+    /// Share of first deliveries that are rejected for good.
+    pub reject: f64,
+    /// Share of messages that nobody can process, and everybody sends back.
+    pub poison: f64,
+    pub habits: Habits,
+    /// So long into the load it may vanish: a broker takes its time to miss it, and must have what it held back before
+    /// the run is judged.
+    pub vanish_until: Duration,
+    /// How many channels its connection has, with a consumer on each.
+    pub channels: u32,
+    /// The queues that it consumes from besides its own, on the same channels and with one prefetch for all.
+    pub also: Vec<(QueueId, String)>,
+    /// Where it publishes what it receives.
+    pub forward: Option<(QueueId, Route)>,
+    /// A publish that waits longer for its outcome counts as unknown, and the connection as broken.
+    pub timeout: Duration,
+    /// The last sequence published. It outlasts the process.
+    pub sequence_last: Rc<std::cell::Cell<u64>>,
+}
+
+/// Consumes until the drain begins. `unplug` pulls the cable of all connections of its machine.
+pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, floor: Rc<Floor>, unplug: impl Fn()) {
+    let mut hop = 0;
+    let plan = Rc::new(plan);
+    while let Some((mut link, channel, node)) = plan.role.connect(&platform, &floor, &mut hop, Phase::Drain).await {
+        let siblings = plan.role.siblings(&platform, &floor, &link, node, plan.channels).await;
+        let siblings: Vec<_> = siblings
+            .into_iter()
+            .map(|(mut link, channel)| {
+                let mut consumer = Consumer::new(&platform, &plan, &floor, channel);
+                // The first one leaves for all of them.
+                consumer.leaves = None;
+                let open = OpenChannel::new(&floor, channel);
+                beside(&platform, async move { open.lost(consumer.consume(&mut link, &|| ()).await) })
+            })
+            .collect();
+        let open = OpenChannel::new(&floor, channel);
+        let reason = Consumer::new(&platform, &plan, &floor, channel).consume(&mut link, &unplug).await;
+        open.lost(reason);
+        if !is_over(&floor, &plan.role) {
+            link.hang_up();
+        }
+        drop(link);
+        for sibling in siblings {
+            // An error means that it is gone, which is what is waited for.
+            let _ = sibling.await;
+        }
+        platform.sleep(RECONNECT_PAUSE).await;
+    }
+}
+
+fn is_over(floor: &Floor, role: &Role) -> bool {
+    floor.phase.get() >= Phase::Drain || floor.is_past(role.until)
+}
+
+/// Where the channel's consumer stands, for one that cancels it now and then.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Consuming,
+    Cancelling,
+    /// Cancelled, until then.
+    Resting(Duration),
+}
+
+struct Consumer<P: Platform> {
+    platform: P,
+    plan: Rc<ConsumerPlan>,
+    floor: Rc<Floor>,
+    channel: ChannelId,
+    chance: Pcg64,
+    /// In the order in which it ends.
+    work: VecDeque<(Duration, u64, Settle)>,
+    /// Deliveries that are done and not yet acked: how many, the last one's tag, and since when the first one waits.
+    done: Option<(u32, u64, Duration)>,
+    /// The tags of settles whose commit is not answered yet.
+    committing: VecDeque<u64>,
+    /// What was published and has no outcome yet, and the delivery that each was made of.
+    published: Outstanding,
+    made_of: BTreeMap<u64, u64>,
+    state: State,
+    /// When it cancels and when it leaves next.
+    cancels: Option<Duration>,
+    leaves: Option<Duration>,
+}
+
+impl<P: Platform> Consumer<P> {
+    fn new(platform: &P, plan: &Rc<ConsumerPlan>, floor: &Rc<Floor>, channel: ChannelId) -> Self {
+        let mut chance = Pcg64::new(u128::from(platform.random()), 0);
+        let now = platform.now();
+        let mut next = |every: Option<Spread<Duration>>| every.map(|every| now + every.draw(&mut chance));
+        let (cancels, leaves) = (next(plan.habits.cancel_every), next(plan.habits.leave_every));
+        Self {
+            platform: platform.clone(),
+            plan: Rc::clone(plan),
+            floor: Rc::clone(floor),
+            channel,
+            chance,
+            work: VecDeque::new(),
+            done: None,
+            committing: VecDeque::new(),
+            published: Outstanding::new(floor),
+            made_of: BTreeMap::new(),
+            state: State::Consuming,
+            cancels,
+            leaves,
+        }
+    }
+
+    /// Consumes over one channel until it is lost, left or all is done; tells why it ended.
+    async fn consume(mut self, link: &mut Link, unplug: &impl Fn()) -> String {
+        let priority = self.plan.habits.priority;
+        if priority != 0 {
+            self.floor.recorder.record(EventKind::ConsumerPriority { channel: self.channel, priority });
+            link.set_consumer_priority(priority);
+        }
+        let (platform, plan, floor) = (self.platform.clone(), Rc::clone(&self.plan), Rc::clone(&self.floor));
+        let channel = self.channel;
+        let role = &plan.role;
+        self.subscribe_too(link);
+        self.subscribe(link);
+        loop {
+            let now = platform.now();
+            self.settle_what_is_due(link, now);
+            if is_over(&floor, role) {
+                self.ack_done(link);
+                link.close().await;
+                return "done consuming".into();
+            }
+            let loading = floor.phase.get() == Phase::Load;
+            if loading && self.leaves.is_some_and(|leaves| leaves <= now) {
+                return self.leave(link, unplug).await;
+            }
+            if self.published.oldest().is_some_and(|since| now - since > plan.timeout) {
+                return format!("no outcome within {:?}", plan.timeout);
+            }
+            self.cancel_or_return(link, now);
+            tokio::select! {
+                biased;
+                event = link.next() => match event {
+                    LinkEvent::Delivered(incoming) => {
+                        let (queue, delivery) = (self.queue_of(incoming.consumer), delivery(&incoming));
+                        floor.recorder.record(EventKind::Deliver { channel, queue, delivery });
+                        floor.note_letter(channel, &incoming);
+                        match &plan.forward {
+                            Some((queue, route)) => self.forward(link, *queue, route, &incoming, now),
+                            None if !plan.no_ack => self.work_on(&incoming, delivery.message, now),
+                            None => {}
+                        }
+                    }
+                    LinkEvent::Outcome { tag, outcome } => self.forwarded(link, tag, outcome),
+                    LinkEvent::Returned(body) => self.published.returned(body::decode(&body)),
+                    LinkEvent::Consuming(consumer) => {
+                        floor.recorder.record(EventKind::Subscribed { channel, queue: self.queue_of(consumer) });
+                    }
+                    LinkEvent::Cancelled(consumer) => {
+                        floor.recorder.record(EventKind::Unsubscribed { channel, queue: self.queue_of(consumer) });
+                        if consumer == 0 {
+                            if self.state == State::Cancelling {
+                                self.give_back(link);
+                            }
+                            self.state = State::Resting(platform.now() + CANCELLED_PAUSE);
+                        }
+                    }
+                    LinkEvent::Committed => {
+                        if let Some(tag) = self.committing.pop_front() {
+                            floor.recorder.record(EventKind::SettleCommitted { channel, tag });
+                        }
+                    }
+                    LinkEvent::Closed(reason) => return reason,
+                    _ => {}
+                },
+                () = platform.sleep(self.pause(now)) => {}
+            }
+        }
+    }
+
+    /// The queue that one of the channel's consumers takes from.
+    fn queue_of(&self, consumer: usize) -> QueueId {
+        let other = consumer.checked_sub(1).and_then(|index| self.plan.also.get(index));
+        other.map_or(self.plan.role.queue, |(queue, _)| *queue)
+    }
+
+    /// Consumes from the queues besides its own.
+    fn subscribe_too(&mut self, link: &mut Link) {
+        let ConsumerPlan { also, role, .. } = &*self.plan;
+        let (channel, prefetch) = (self.channel, role.setup.prefetch);
+        if !also.is_empty() {
+            self.floor.recorder.record(EventKind::SharedPrefetch { channel, prefetch });
+        }
+        for (number, (queue, name)) in (1..).zip(also) {
+            let subscribe = EventKind::Subscribe { channel, queue: *queue, prefetch: 0, no_ack: false };
+            self.floor.recorder.record(subscribe);
+            link.consume_too(number, name);
+        }
+    }
+
+    fn subscribe(&mut self, link: &mut Link) {
+        let role = &self.plan.role;
+        self.floor.recorder.record(EventKind::Subscribe {
+            channel: self.channel,
+            queue: role.queue,
+            prefetch: if role.setup.shares_prefetch { 0 } else { role.setup.prefetch },
+            no_ack: self.plan.no_ack,
+        });
+        link.consume(&role.setup.queue, self.plan.no_ack);
+        self.state = State::Consuming;
+    }
+
+    /// How long nothing is due.
+    fn pause(&self, now: Duration) -> Duration {
+        let work = self.work.front().map(|(until, ..)| *until);
+        let ack = self.done.map(|(_, _, since)| since + ACK_DELAY_MAX);
+        let leaves = self.leaves.filter(|_| self.floor.phase.get() == Phase::Load);
+        let due = work.into_iter().chain(ack).chain(leaves).min();
+        due.map_or(PHASE_POLL, |due| due.saturating_sub(now).min(PHASE_POLL))
+    }
+
+    fn work_on(&mut self, incoming: &Incoming, message: Option<MessageId>, now: Duration) {
+        let ConsumerPlan { requeue, reject, poison, .. } = *self.plan;
+        let poison = message.is_some_and(|message| is_poison(message, poison));
+        let back = !incoming.redelivered && self.chance.random_bool(requeue);
+        let refused = reject > 0.0 && !incoming.redelivered && self.chance.random_bool(reject);
+        let settle = if poison {
+            Settle::Reject { requeue: true }
+        } else if back {
+            Settle::Nack { requeue: true, multiple: false }
+        } else if refused && self.plan.habits.nacks {
+            Settle::Nack { requeue: false, multiple: false }
+        } else if refused {
+            Settle::Reject { requeue: false }
+        } else {
+            Settle::Ack { multiple: false }
+        };
+        let after = self.plan.work.draw(&mut self.chance);
+        let before = self.work.back().filter(|_| !self.plan.habits.any_order);
+        let until = before.map_or(now + after, |(last, ..)| (now + after).max(*last));
+        self.work.insert(self.work.partition_point(|(other, ..)| *other <= until), (until, incoming.tag, settle));
+    }
+
+    fn settle_what_is_due(&mut self, link: &mut Link, now: Duration) {
+        while self.work.front().is_some_and(|(until, ..)| *until <= now) {
+            let (_, tag, settle) = self.work.pop_front().expect("just seen");
+            let waits = self.plan.habits.ack_every > 1 && settle == (Settle::Ack { multiple: false });
+            if !waits {
+                self.ack_done(link);
+                self.settle(link, tag, settle);
+                continue;
+            }
+            let (count, _, since) = self.done.unwrap_or((0, tag, now));
+            self.done = Some((count + 1, tag, since));
+            if count + 1 == self.plan.habits.ack_every {
+                self.ack_done(link);
+            }
+        }
+        if self.done.is_some_and(|(_, _, since)| since + ACK_DELAY_MAX <= now) {
+            self.ack_done(link);
+        }
+    }
+
+    /// Acks what is done, all at once: work ends in the order of the tags, so nothing else has a lower one.
+    fn ack_done(&mut self, link: &mut Link) {
+        if let Some((count, tag, _)) = self.done.take() {
+            self.settle(link, tag, Settle::Ack { multiple: count > 1 });
+        }
+    }
+
+    /// What it does with its work when its consumer has ended: nothing more can be on its way then.
+    fn give_back(&mut self, link: &mut Link) {
+        let how = self.plan.habits.on_cancel;
+        let Some(tag) = self.work.iter().map(|(_, tag, _)| *tag).max().filter(|_| how != OnCancel::Finish) else {
+            return;
+        };
+        self.ack_done(link);
+        self.work.clear();
+        let all = Settle::Nack { requeue: true, multiple: true };
+        if how == OnCancel::Nack {
+            return self.settle(link, tag, all);
+        }
+        self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle: all });
+        link.recover();
+    }
+
+    fn settle(&mut self, link: &mut Link, tag: u64, settle: Settle) {
+        self.committing.extend(self.plan.habits.transactions.then_some(tag));
+        self.floor.recorder.record(EventKind::Settle { channel: self.channel, tag, settle });
+        link.settle(tag, settle);
+    }
+
+    /// Publishes what was received to another queue, on the same channel.
+    fn forward(&mut self, link: &mut Link, queue: QueueId, route: &Route, incoming: &Incoming, now: Duration) {
+        let sequence = self.plan.sequence_last.get() + 1;
+        self.plan.sequence_last.set(sequence);
+        let message = MessageId { publisher: self.plan.role.client, sequence, attempt: 1 };
+        self.floor.recorder.record(EventKind::Publish { message, queue, channel: self.channel });
+        let (properties, body) = body::encode_with_properties(message, incoming.body.len());
+        let tag = link.publish(route, properties, body);
+        self.published.insert(tag, Waiting::new(message, now));
+        self.made_of.insert(tag, incoming.tag);
+    }
+
+    /// A message that was forwarded has its outcome, and so has the delivery that it was made of.
+    fn forwarded(&mut self, link: &mut Link, tag: u64, outcome: PublishOutcome) {
+        let Some(outcome) = self.published.answered(tag, outcome, self.channel) else { return };
+        let Some(delivery) = self.made_of.remove(&tag) else { return };
+        let settle = match outcome {
+            PublishOutcome::Confirmed => Settle::Ack { multiple: false },
+            _ => Settle::Nack { requeue: true, multiple: false },
+        };
+        self.settle(link, delivery, settle);
+    }
+
+    /// Cancels the consumer when that is due, and consumes again a while after it has ended.
+    fn cancel_or_return(&mut self, link: &mut Link, now: Duration) {
+        match (self.state, self.cancels) {
+            (State::Consuming, Some(cancels)) if cancels <= now && self.floor.phase.get() == Phase::Load => {
+                let queue = self.plan.role.queue;
+                self.floor.recorder.record(EventKind::Cancel { channel: self.channel, queue });
+                link.cancel();
+                self.state = State::Cancelling;
+                let every = self.plan.habits.cancel_every.expect("it cancels now and then");
+                self.cancels = Some(now + every.draw(&mut self.chance));
+            }
+            (State::Resting(until), Some(_)) if until <= now => self.subscribe(link),
+            _ => {}
+        }
+    }
+
+    async fn leave(&mut self, link: &mut Link, unplug: &impl Fn()) -> String {
+        let in_time = !self.floor.is_past(Some(self.plan.vanish_until));
+        let vanishes = match self.plan.habits.leave {
+            Leave::Close => false,
+            Leave::Vanish => true,
+            Leave::Either => self.chance.random_bool(0.5),
+        };
+        if vanishes && in_time {
+            unplug();
+            return "its cable was pulled".into();
+        }
+        let held = mem::take(&mut self.work).into_iter().map(|(_, tag, _)| tag).max();
+        if let Some(tag) = held.or(self.done.take().map(|(_, tag, _)| tag)) {
+            self.settle(link, tag, Settle::Ack { multiple: true });
+        }
+        if link.close().await {
+            self.floor.recorder.record(EventKind::ClosedInOrder { channel: self.channel });
+        }
+        "left".into()
+    }
+}

@@ -1,0 +1,197 @@
+//! A connection and its channels: one reader, one writer, heartbeats.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    time::Duration,
+};
+
+use amq_protocol::{
+    frame::AMQPFrame,
+    protocol::{AMQPClass, connection},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf},
+    sync::Notify,
+};
+use warren_platform::Platform;
+
+use super::{CHANNEL, CLOSED, Reading, frames, frames::FrameReader};
+use crate::link::LinkEvent;
+
+/// The memory of a write is used again for a later one, up to this many bytes.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
+/// Bytes on their way to the socket.
+#[derive(Default)]
+pub(super) struct Wire {
+    pub(super) bytes: RefCell<Vec<u8>>,
+    pub(super) ready: Notify,
+}
+
+impl Wire {
+    pub(super) fn send(&self, frame: &AMQPFrame) {
+        frames::encode(frame, &mut self.bytes.borrow_mut());
+        self.ready.notify_one();
+    }
+}
+
+type Channels = Rc<RefCell<BTreeMap<u16, Reading>>>;
+
+/// Lives as long as one of its channels does.
+pub(super) struct Connection {
+    wire: Rc<Wire>,
+    channels: Channels,
+    numbers: Cell<u16>,
+    /// Reader, writer and heartbeats.
+    tasks: Vec<tokio::task::AbortHandle>,
+}
+
+impl Connection {
+    /// Serves a stream on which the first channel is open.
+    pub(super) fn open<P: Platform>(
+        platform: &P,
+        stream: P::Stream,
+        frames: FrameReader,
+        heartbeat: Duration,
+    ) -> Rc<Self> {
+        let (wire, channels) = (Rc::<Wire>::default(), Channels::default());
+        let (reader, writer) = tokio::io::split(stream);
+        let reading = read(platform.clone(), reader, frames, (wire.clone(), channels.clone()), heartbeat);
+        let writing = write(platform.clone(), writer, (wire.clone(), channels.clone()), heartbeat);
+        let tasks = vec![platform.spawn("client reader", reading), platform.spawn("client writer", writing)];
+        Rc::new(Self { wire, channels, numbers: Cell::new(CHANNEL), tasks })
+    }
+
+    pub(super) fn wire(&self) -> Rc<Wire> {
+        Rc::clone(&self.wire)
+    }
+
+    /// The number of the next channel.
+    pub(super) fn next_number(&self) -> u16 {
+        let number = self.numbers.get();
+        self.numbers.set(number + 1);
+        number
+    }
+
+    pub(super) fn add(&self, number: u16, reading: Reading) {
+        self.channels.borrow_mut().insert(number, reading);
+    }
+
+    pub(super) fn remove(&self, number: u16) {
+        self.channels.borrow_mut().remove(&number);
+    }
+
+    /// Ends the connection without a goodbye, for all its channels.
+    pub(super) fn hang_up(&self, reason: &str) {
+        self.tasks.iter().for_each(tokio::task::AbortHandle::abort);
+        tell_all(&self.channels, reason);
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.tasks.iter().for_each(tokio::task::AbortHandle::abort);
+    }
+}
+
+fn tell_all(channels: &Channels, reason: &str) {
+    for channel in channels.borrow().values() {
+        channel.tell(LinkEvent::Closed(reason.to_owned()));
+    }
+}
+
+/// Sends what is there in one write; a heartbeat when there was nothing for half the interval.
+async fn write<P: Platform>(
+    platform: P,
+    mut stream: WriteHalf<P::Stream>,
+    (wire, channels): (Rc<Wire>, Channels),
+    heartbeat: Duration,
+) {
+    let mut bytes = Vec::new();
+    loop {
+        bytes.clear();
+        bytes.shrink_to(KEPT_BYTES_MAX);
+        std::mem::swap(&mut bytes, &mut *wire.bytes.borrow_mut());
+        if bytes.is_empty() {
+            tokio::select! {
+                biased;
+                () = wire.ready.notified() => {}
+                () = platform.sleep(heartbeat / 2) => wire.send(&AMQPFrame::Heartbeat),
+            }
+            continue;
+        }
+        let written = async {
+            stream.write_all(&bytes).await?;
+            stream.flush().await
+        };
+        if let Err(error) = written.await {
+            return tell_all(&channels, &format!("write: {error}"));
+        }
+    }
+}
+
+async fn read<P: Platform>(
+    platform: P,
+    mut stream: ReadHalf<P::Stream>,
+    mut frames: FrameReader,
+    (wire, channels): (Rc<Wire>, Channels),
+    heartbeat: Duration,
+) {
+    let reason = loop {
+        match frames.take() {
+            Err(error) => break error,
+            Ok(Some(frame)) => {
+                if let Err(reason) = handle(frame, &wire, &channels) {
+                    break reason;
+                }
+                continue;
+            }
+            Ok(None) => {}
+        }
+        let heard = tokio::select! {
+            biased;
+            heard = stream.read_buf(frames.buffer()) => heard,
+            () = platform.sleep(heartbeat * 2) => break "no heartbeat from the broker".to_owned(),
+        };
+        match heard {
+            Ok(0) => break "end of stream".to_owned(),
+            Ok(_) => {}
+            Err(error) => break format!("read: {error}"),
+        }
+    };
+    tell_all(&channels, &reason);
+}
+
+/// Takes one frame. `Err` is why the connection ends.
+fn handle(frame: AMQPFrame, wire: &Wire, channels: &Channels) -> Result<(), String> {
+    let number = match &frame {
+        AMQPFrame::Method(number, _) | AMQPFrame::Header(number, _) | AMQPFrame::Body(number, _) => *number,
+        _ => return Ok(()),
+    };
+    let AMQPFrame::Method(0, AMQPClass::Connection(method)) = frame else {
+        let mut channels = channels.borrow_mut();
+        // A channel that its client has left may still be spoken to.
+        return channels.get_mut(&number).map_or(Ok(()), |channel| channel.handle(frame));
+    };
+    let channels = channels.borrow();
+    match method {
+        connection::AMQPMethod::Close(close) => {
+            channels.values().for_each(|channel| channel.connection_closed(close.reply_code));
+            let ok = connection::AMQPMethod::CloseOk(connection::CloseOk {});
+            wire.send(&AMQPFrame::Method(0, AMQPClass::Connection(ok)));
+            Err(format!("connection closed: {} {}", close.reply_code, close.reply_text))
+        }
+        connection::AMQPMethod::CloseOk(_) => Err(CLOSED.into()),
+        connection::AMQPMethod::Blocked(_) => {
+            channels.values().for_each(|channel| channel.tell(LinkEvent::Blocked));
+            Ok(())
+        }
+        connection::AMQPMethod::Unblocked(_) => {
+            channels.values().for_each(|channel| channel.tell(LinkEvent::Unblocked));
+            Ok(())
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,90 @@
+//! Policies: rules of queues that an operator lays down, where a scenario asks for it (`by-policy`).
+
+use amq_protocol::types::AMQPValue;
+use ferret_scenario::{QueueKind, Scenario};
+use serde_json::{Map, Value as Json, json};
+use warren_platform::NodeId;
+
+use super::letters::{DECLARED_ONLY, words};
+
+/// No queue of a test has as many bytes or messages, so that a limit from here on says nothing.
+const NEVER_REACHED: u64 = 1 << 50;
+
+/// What has RabbitMQ mirror a classic queue. Warren, whose queues have replicas anyway, takes no notice.
+pub const MIRRORED: [(&str, &str); 2] = [("ha-mode", "all"), ("ha-sync-mode", "automatic")];
+
+/// The scenario's policies by their names, as RabbitMQ's API takes them.
+///
+/// Each node starts with limits of its own that no queue reaches: whenever one starts, the policies of the cluster
+/// change, and what they say about messages does not.
+pub fn policies(scenario: &Scenario, node: NodeId) -> Vec<(String, Json)> {
+    let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
+    let ruled = scenario.queues.iter().filter(|queue| queue.rules.by_policy);
+    let policy = ruled.map(|queue| {
+        let of_policies = words(&queue.rules, &names).filter(|(name, _)| !DECLARED_ONLY.contains(name));
+        let mut definition: Map<String, Json> =
+            of_policies.map(|(name, value)| (name.trim_start_matches("x-").to_owned(), json(&value))).collect();
+        let free = ["max-length-bytes", "max-length"].into_iter().find(|name| !definition.contains_key(*name));
+        if let Some(limit) = free {
+            definition.insert(limit.to_owned(), (NEVER_REACHED + node.0).into());
+        }
+        if queue.kind == QueueKind::Mirrored {
+            definition.extend(MIRRORED.map(|(key, value)| (key.to_owned(), value.into())));
+        }
+        let pattern = format!("^{}$", fancy_regex::escape(&queue.name));
+        (format!("ferret-{}", queue.name), json!({"pattern": pattern, "definition": definition, "apply-to": "queues"}))
+    });
+    policy.collect()
+}
+
+/// The same as a file of definitions; `None` if there are none.
+pub fn definitions(scenario: &Scenario, node: NodeId) -> Option<Json> {
+    let policies = policies(scenario, node).into_iter().map(|(name, mut policy)| {
+        policy["name"] = name.into();
+        policy["vhost"] = "/".into();
+        policy
+    });
+    let policies: Vec<Json> = policies.collect();
+    (!policies.is_empty()).then(|| json!({ "policies": policies }))
+}
+
+fn json(value: &AMQPValue) -> Json {
+    match value {
+        AMQPValue::LongLongInt(number) => (*number).into(),
+        AMQPValue::LongString(text) => String::from_utf8_lossy(text.as_bytes()).into(),
+        other => unreachable!("no rule of a policy is {other:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_policy_says_what_the_declaration_leaves_out() {
+        let text = r#"
+            version = 1
+            name = "policies"
+            queues = [
+                { name = "jobs.new", ttl = "1s", dead-letters = "old", priorities = 3, by-policy = true },
+                { name = "old", max-length = 5 },
+            ]
+            publishers = [{ name = "shop", queue = "old", rate = 1 }]
+            [run]
+            duration = "1s"
+            [cluster]
+            nodes = 3
+        "#;
+        let scenario = Scenario::parse("policies.toml", text).expect("it is sound");
+        let [(name, policy)] = &policies(&scenario, NodeId(2))[..] else { panic!("one queue has a policy") };
+        assert_eq!((name.as_str(), &policy["pattern"]), ("ferret-jobs.new", &json!("^jobs\\.new$")));
+        let definition = json!({
+            "message-ttl": 1000, "dead-letter-exchange": "", "dead-letter-routing-key": "old",
+            "max-length-bytes": NEVER_REACHED + 2,
+        });
+        assert_eq!(policy["definition"], definition);
+        let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
+        let declared = super::super::letters::arguments(&scenario.queues[0].rules, &names);
+        assert_eq!(declared.inner().keys().map(|name| name.as_str()).collect::<Vec<_>>(), ["x-max-priority"]);
+    }
+}

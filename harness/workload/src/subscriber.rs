@@ -1,0 +1,303 @@
+//! Clients with a temporary queue of their own, as RPC and publish/subscribe have them.
+//!
+//! In each round a subscriber declares a queue and consumes from it. A second connection, to the next node, publishes
+//! to it and probes it with a passive declare. Then the consumer's connection ends, and the second one probes until the
+//! queue is gone. Like most applications, a subscriber has no timeout: it waits for as long as its connections live.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+
+use amq_protocol::{
+    protocol::queue::Declare,
+    types::{AMQPValue, FieldTable},
+};
+use ferret_history::{
+    EventKind, MessageId, PublishOutcome, Settle,
+    temporary::{EXPIRES, Found, Kind, Step},
+};
+use ferret_scenario::Spread;
+use rand::RngExt;
+use rand_pcg::Pcg64;
+use warren_platform::Platform;
+
+use super::{
+    Busy, Floor, PHASE_POLL, Phase, RECONNECT_PAUSE, Role, body,
+    link::{Incoming, LinkEvent, Route},
+    native::{Binding, NativeLink, Request},
+};
+
+const BODY_BYTES: usize = 80;
+/// The most publishes without an outcome.
+const IN_FLIGHT_MAX: usize = 100;
+const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
+/// Half of the queues are bound to it, and get their messages that way.
+const EXCHANGE: &str = "amq.direct";
+
+#[derive(Clone)]
+pub struct SubscriberPlan {
+    pub role: Role,
+    /// The load begins with the first publish of other clients.
+    pub awaits_load: bool,
+    /// Each round draws one.
+    pub kinds: Vec<Kind>,
+    /// For how long messages are published to a queue.
+    pub stay: Spread<Duration>,
+    pub interval: Duration,
+    /// The number of its last message. It outlives the client's process.
+    pub number_last: Rc<Cell<u64>>,
+}
+
+/// Plays round after round until the load ends.
+pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, floor: Rc<Floor>) {
+    let _busy = Busy::new(&floor);
+    let Role { choose, setup, .. } = &plan.role;
+    let mut chance = Pcg64::new(u128::from(platform.random()), 0);
+    while plan.awaits_load && floor.load_began.get().is_none() {
+        platform.sleep(PHASE_POLL).await;
+    }
+    for hop in (0..).take_while(|_| floor.phase.get() < Phase::Settle) {
+        let ((node, address), (other, other_address)) = (choose(hop), choose(hop + 1));
+        if let Ok(owner) = NativeLink::open(&platform, &address, setup).await
+            && let Ok(sender) = NativeLink::open(&platform, &other_address, setup).await
+        {
+            let kind = plan.kinds[chance.random_range(0..plan.kinds.len())];
+            let mut round = Round { platform: &platform, plan: &plan, floor: &floor, kind, owner, sender };
+            round.record(Step::Began { kind, node, other });
+            if let Err(reason) = round.play(&mut chance).await {
+                round.record(Step::Broken(reason));
+            }
+        }
+        platform.sleep(RECONNECT_PAUSE).await;
+    }
+}
+
+/// The life of one queue. Errors say why it was broken off.
+struct Round<'a, P: Platform> {
+    platform: &'a P,
+    plan: &'a SubscriberPlan,
+    floor: &'a Floor,
+    kind: Kind,
+    owner: NativeLink,
+    sender: NativeLink,
+}
+
+impl<P: Platform> Round<'_, P> {
+    async fn play(&mut self, chance: &mut Pcg64) -> Result<(), String> {
+        let name = match self.kind {
+            Kind::DirectReply => self.reply_address().await?,
+            _ => self.subscribe(chance.random()).await?,
+        };
+        self.record(Step::Ready);
+        // RabbitMQ returns a mandatory direct reply although it delivers it.
+        let mut route =
+            Route { mandatory: self.kind != Kind::DirectReply && chance.random_bool(0.5), ..Route::to(&name) };
+        if self.kind != Kind::DirectReply && chance.random_bool(0.5) {
+            route.exchange = EXCHANGE.to_owned();
+            let (exchange, to, key) = (route.exchange.clone(), name.clone(), name.clone());
+            self.owner.ask(&Request::Bind(Binding {
+                exchange,
+                to,
+                is_exchange: false,
+                key,
+                arguments: FieldTable::default(),
+            }));
+            answer(&mut self.owner, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
+        }
+        // A probe is a use. That of an expiring queue comes first, so that only its consumer keeps it.
+        if self.kind.expires() {
+            self.probe(&name).await?;
+        }
+        self.publish_and_receive(&route, self.plan.stay.draw(chance)).await?;
+        if !self.kind.expires() {
+            self.probe(&name).await?;
+        }
+        self.record(Step::Leaving);
+        if self.kind == Kind::Transient {
+            self.delete(&name).await?;
+        } else if chance.random_bool(0.5) && self.owner.close().await {
+            self.record(Step::Closed);
+        }
+        self.owner.hang_up();
+        let (first, pause) =
+            if self.kind.expires() { (EXPIRES / 4, 2 * EXPIRES) } else { (Duration::ZERO, RECONNECT_PAUSE) };
+        self.platform.sleep(first).await;
+        while self.probe(&name).await? != Found::Missing {
+            self.platform.sleep(pause).await;
+        }
+        Ok(())
+    }
+
+    /// Declares the queue and consumes from it; gives its name.
+    async fn subscribe(&mut self, suffix: u64) -> Result<String, String> {
+        let Role { client, setup, .. } = &self.plan.role;
+        let name = match self.kind {
+            Kind::ServerNamed => String::new(),
+            Kind::Exclusive => format!("{}.temporary-{}", setup.queue, client.0),
+            _ => format!("{}.temporary-{}-{suffix:x}", setup.queue, client.0),
+        };
+        let mut arguments = FieldTable::default();
+        if self.kind.expires() {
+            arguments.insert("x-expires".into(), AMQPValue::LongLongInt(EXPIRES.as_millis() as i64));
+        }
+        let declare = Declare {
+            queue: name.into(),
+            durable: self.kind.is_durable(),
+            exclusive: self.kind.is_exclusive(),
+            auto_delete: matches!(self.kind, Kind::AutoDelete | Kind::DurableAutoDelete),
+            arguments,
+            ..Declare::default()
+        };
+        let name = declared(&mut self.owner, declare).await?;
+        self.consume(&name).await?;
+        Ok(name)
+    }
+
+    /// Only the recipient of a request learns where direct replies go, so the owner sends itself one.
+    async fn reply_address(&mut self) -> Result<String, String> {
+        self.consume(DIRECT_REPLY).await?;
+        let requests = declared(&mut self.owner, Declare { exclusive: true, ..Declare::default() }).await?;
+        self.owner.consume(1, &requests, true);
+        self.owner.publish(&Route::to(&requests), body::persistent().with_reply_to(DIRECT_REPLY.into()), b"request");
+        loop {
+            match alive(self.owner.next().await)? {
+                LinkEvent::Blocked => self.record(Step::Blocked),
+                LinkEvent::Delivered(request) => {
+                    let address = request.properties.reply_to().as_ref().map(ToString::to_string);
+                    return address.ok_or_else(|| "a request came without its reply-to".to_owned());
+                }
+                _ => {}
+            }
+        }
+    }
+
+    async fn consume(&mut self, name: &str) -> Result<(), String> {
+        self.owner.consume(0, name, self.kind == Kind::DirectReply);
+        answer(&mut self.owner, |event| matches!(event, LinkEvent::Consuming(_)).then_some(())).await
+    }
+
+    /// Publishes for a while, and waits for all that is not nacked. After a return it waits for the word that its
+    /// consumer is gone.
+    async fn publish_and_receive(&mut self, route: &Route, stay: Duration) -> Result<(), String> {
+        let mut next = self.platform.now();
+        let until = next + stay;
+        let (mut unanswered, mut awaited, mut returned) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        loop {
+            let now = self.platform.now();
+            let stopped = now > until || self.floor.phase.get() >= Phase::Settle;
+            if stopped && unanswered.is_empty() && awaited.is_empty() {
+                return Ok(());
+            }
+            if now >= next {
+                next = now + self.plan.interval;
+                if !stopped && unanswered.len() < IN_FLIGHT_MAX {
+                    let (tag, number) = self.publish(route);
+                    unanswered.insert(tag, number);
+                    awaited.insert(number);
+                }
+            }
+            tokio::select! {
+                biased;
+                event = self.owner.next() => if let LinkEvent::Delivered(incoming) = alive(event)?
+                    && let Some(number) = self.receive(&incoming)
+                {
+                    awaited.remove(&number);
+                },
+                event = self.sender.next() => match alive(event)? {
+                    LinkEvent::Blocked => self.record(Step::Blocked),
+                    LinkEvent::Returned(body) => returned.extend(self.number_in(&body)),
+                    LinkEvent::Outcome { tag, outcome } => {
+                        let number = unanswered.remove(&tag).ok_or("an outcome came for no open publish")?;
+                        let outcome = if returned.remove(&number) { PublishOutcome::Returned } else { outcome };
+                        if outcome == PublishOutcome::Nacked {
+                            awaited.remove(&number);
+                        }
+                        self.record(Step::Answered { number, outcome });
+                    }
+                    _ => {}
+                },
+                () = self.platform.sleep((next - now).min(PHASE_POLL)) => {}
+            }
+        }
+    }
+
+    /// Gives the publish's tag and the message's number.
+    fn publish(&mut self, route: &Route) -> (u64, u64) {
+        let number = self.plan.number_last.get() + 1;
+        self.plan.number_last.set(number);
+        self.record(Step::Sent { number });
+        let message = MessageId { publisher: self.plan.role.client, sequence: number, attempt: 1 };
+        (self.sender.publish(route, body::persistent(), &body::encode(message, BODY_BYTES)), number)
+    }
+
+    fn receive(&mut self, incoming: &Incoming) -> Option<u64> {
+        let number = self.number_in(&incoming.body);
+        self.record(Step::Received { number, redelivered: incoming.redelivered });
+        if self.kind != Kind::DirectReply {
+            self.owner.settle(incoming.tag, Settle::Ack { multiple: false });
+        }
+        number
+    }
+
+    fn number_in(&self, bytes: &[u8]) -> Option<u64> {
+        body::decode(bytes).filter(|message| message.publisher == self.plan.role.client).map(|message| message.sequence)
+    }
+
+    /// Deletes the queue through the second connection, and waits until the broker cancels the consumer.
+    async fn delete(&mut self, name: &str) -> Result<(), String> {
+        self.sender.ask(&Request::DeleteQueue { queue: name.to_owned(), if_empty: false, if_unused: false });
+        answer(&mut self.sender, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
+        answer(&mut self.owner, |event| matches!(event, LinkEvent::Cancelled(_)).then_some(())).await
+    }
+
+    async fn probe(&mut self, name: &str) -> Result<Found, String> {
+        let passive = Declare { queue: name.into(), passive: true, ..Declare::default() };
+        let found = match declared(&mut self.sender, passive).await {
+            Ok(_) => Found::Open,
+            Err(reason) if reason.starts_with("404 ") => Found::Missing,
+            Err(reason) if reason.starts_with("405 ") => Found::Locked,
+            Err(reason) => return Err(reason),
+        };
+        self.record(Step::Probed(found));
+        if found != Found::Open {
+            self.sender.reopen(&self.plan.role.setup);
+            answer(&mut self.sender, |event| matches!(event, LinkEvent::Reopened).then_some(())).await?;
+        }
+        Ok(found)
+    }
+
+    fn record(&self, step: Step) {
+        self.floor.recorder.record(EventKind::Temporary { client: self.plan.role.client, step });
+    }
+}
+
+impl<P: Platform> Drop for Round<'_, P> {
+    fn drop(&mut self) {
+        self.record(Step::Over);
+    }
+}
+
+/// The name that the broker answers a declaration with.
+async fn declared(link: &mut NativeLink, declare: Declare) -> Result<String, String> {
+    link.declare(declare);
+    answer(link, |event| if let LinkEvent::Declared(name) = event { Some(name) } else { None }).await
+}
+
+/// Waits for the event that `pick` accepts.
+async fn answer<T>(link: &mut NativeLink, pick: impl Fn(LinkEvent) -> Option<T>) -> Result<T, String> {
+    loop {
+        if let Some(found) = pick(alive(link.next().await)?) {
+            return Ok(found);
+        }
+    }
+}
+
+fn alive(event: LinkEvent) -> Result<LinkEvent, String> {
+    match event {
+        LinkEvent::Closed(reason) | LinkEvent::Refused(reason) => Err(reason),
+        event => Ok(event),
+    }
+}
