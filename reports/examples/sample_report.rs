@@ -1,4 +1,4 @@
-//! Writes a sample page, to look at it: `cargo run -p ferret-reports --example sample_report -- sample.html 12`.
+//! Writes a sample page: `cargo run -p ferret-reports --example sample_report -- sample.html 12`.
 //!
 //! Arguments: the file to write, and `pass`, `violated`, `crowded` or `12` (the default is `violated`).
 

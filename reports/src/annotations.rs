@@ -1,37 +1,38 @@
-//! Annotations for GitHub: lines that its runner turns into marks beside the lines of a file.
+//! GitHub Actions annotations, which attach a message to a line of a file.
 //!
-//! The syntax is that of "workflow commands": a property's value must not hold `,` or `:`, and nothing may hold a line
-//! break, so these are written as per cent codes, and the per cent sign with them.
+//! They use the syntax of workflow commands. Line breaks and `%` are escaped everywhere, and `,` and `:` in property
+//! values. This is not URL encoding: the runner decodes only these sequences, so non-ASCII text must stay as it is.
 
 use std::fmt::Write;
 
 use crate::{GateRecord, RunRecord, ScenarioWarning, Verdict, escape::clip, finding};
 
-/// GitHub shows ten errors per step and drops the rest without a word.
+/// GitHub shows ten errors per step and silently drops the rest.
 const ANNOTATIONS_MAX: usize = 10;
 
-/// One message, however many lines a reason has.
+/// The length limit of one annotation's message.
 const MESSAGE_CHARACTERS_MAX: usize = 1_000;
 
-/// One `::error` line for each scenario and way to fail, at the line of the scenario's file that says what was asked;
-/// then, for a gate, one for each check of its policy that failed; then one `::warning` line for each scenario and
-/// warning.
+/// Renders GitHub annotations.
+///
+/// There is one `::error` per scenario and kind of failure, at the line of the failed expectation. One `::error` per
+/// failed gate check follows, and then one `::warning` per scenario and warning.
 pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> String {
     let mut lines = Vec::new();
-    let mut told: Vec<(&str, Verdict, u32)> = Vec::new();
+    let mut seen: Vec<(&str, Verdict, u32)> = Vec::new();
     for run in runs.iter().filter(|run| run.verdict != Verdict::Pass) {
         let line = line_of(run);
-        let same = (run.scenario.path.as_str(), run.verdict, line);
-        if told.contains(&same) {
+        let key = (run.scenario.path.as_str(), run.verdict, line);
+        if seen.contains(&key) {
             continue;
         }
-        told.push(same);
-        let alike = runs.iter().filter(|other| {
-            (other.scenario.path.as_str(), other.verdict) == (same.0, same.1) && line_of(other) == line
-        });
-        let alike = alike.count();
-        let word = finding::word(run.verdict);
-        let more = if alike > 1 { format!(" (and {} more seeds)", alike - 1) } else { String::new() };
+        seen.push(key);
+        let matching = runs
+            .iter()
+            .filter(|other| (other.scenario.path.as_str(), other.verdict) == (key.0, key.1) && line_of(other) == line);
+        let matching = matching.count();
+        let word = run.verdict.word();
+        let more = if matching > 1 { format!(" (and {} more seeds)", matching - 1) } else { String::new() };
         let title = format!("{word}: {} seed {}{more}", run.scenario.name, run.seed);
         let message = format!("{}\nReplay: {}", finding::reasons(run).join("\n"), run.replay);
         lines.push(error(&run.scenario.path, line, &title, &message));
@@ -39,7 +40,7 @@ pub fn render_annotations(runs: &[RunRecord], gate: Option<&GateRecord>) -> Stri
     if let Some(gate) = gate {
         for check in gate.checks.iter().filter(|check| check.verdict != Verdict::Pass) {
             let replay = check.replay.as_ref().map(|replay| format!("\nReplay: {replay}")).unwrap_or_default();
-            let title = format!("{}: {}", finding::word(check.verdict), check.name);
+            let title = format!("{}: {}", check.verdict.word(), check.name);
             lines.push(error(&gate.policy, check.line, &title, &format!("{}{replay}", check.finding)));
         }
     }
@@ -55,12 +56,12 @@ fn warning(warning: &ScenarioWarning<'_>) -> String {
     annotation("warning", &scenario.path, line, &title, &warning.result.warning_text())
 }
 
-/// As many as GitHub shows; the last says how many more there are, and where.
+/// Applies GitHub's limit. If there are too many lines, the last one gives the number of omitted lines.
 fn limited(level: &str, mut lines: Vec<String>, more: &str) -> String {
     if lines.len() > ANNOTATIONS_MAX {
-        let left_out = lines.len() - (ANNOTATIONS_MAX - 1);
+        let omitted = lines.len() - (ANNOTATIONS_MAX - 1);
         lines.truncate(ANNOTATIONS_MAX - 1);
-        lines.push(format!("::{level} title=ferret::{left_out} more {more}"));
+        lines.push(format!("::{level} title=ferret::{omitted} more {more}"));
     }
     let mut out = String::new();
     for line in lines {
@@ -69,7 +70,7 @@ fn limited(level: &str, mut lines: Vec<String>, more: &str) -> String {
     out
 }
 
-/// What is wrong with a file that a gate was given.
+/// An error in an input file of a gate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileError {
     pub file: String,
@@ -79,32 +80,31 @@ pub struct FileError {
     pub message: String,
 }
 
-/// One `::error` line for each mistake.
+/// Renders one `::error` annotation per error, up to GitHub's limit.
 pub fn render_file_errors(errors: &[FileError]) -> String {
-    let line = |one: &FileError| error(&one.file, one.line, &one.title, &one.message);
-    limited("error", errors.iter().map(line).collect(), "mistakes are in the log")
+    let line = |entry: &FileError| error(&entry.file, entry.line, &entry.title, &entry.message);
+    limited("error", errors.iter().map(line).collect(), "errors are in the log")
 }
 
-/// The line of the scenario's file that asks for what was not given: the step without effect, the threshold, or else
-/// the line with the scenario's name.
+/// The scenario line to annotate: the step without effect, the crossed threshold, or else the scenario's name.
 fn line_of(run: &RunRecord) -> u32 {
     let missed = || run.faults.iter().find(|fault| !fault.bit && !fault.may_miss)?.written_at();
     let crossed = || {
         let threshold = run.thresholds.iter().find(|threshold| !threshold.held)?;
         line_with(&run.scenario.text, |line| line.contains(&format!("\"{}\"", threshold.name)))
     };
-    let said = match run.verdict {
+    let specific = match run.verdict {
         Verdict::Vacuous => missed(),
         Verdict::Threshold => crossed(),
         _ => None,
     };
     let named = || line_with(&run.scenario.text, |line| line.trim_start().starts_with("name"));
-    said.or_else(named).unwrap_or(1)
+    specific.or_else(named).unwrap_or(1)
 }
 
-fn line_with(text: &str, fits: impl Fn(&str) -> bool) -> Option<u32> {
-    let place = text.lines().position(|line| !line.trim_start().starts_with('#') && fits(line))?;
-    u32::try_from(place + 1).ok()
+fn line_with(text: &str, matches: impl Fn(&str) -> bool) -> Option<u32> {
+    let index = text.lines().position(|line| !line.trim_start().starts_with('#') && matches(line))?;
+    u32::try_from(index + 1).ok()
 }
 
 fn error(file: &str, line: u32, title: &str, message: &str) -> String {
@@ -112,14 +112,14 @@ fn error(file: &str, line: u32, title: &str, message: &str) -> String {
 }
 
 fn annotation(level: &str, file: &str, line: u32, title: &str, message: &str) -> String {
-    let message = data(&clip(message, MESSAGE_CHARACTERS_MAX));
-    format!("::{level} file={},line={line},title={}::{message}", property(file), property(title))
+    let message = escape_message(&clip(message, MESSAGE_CHARACTERS_MAX));
+    format!("::{level} file={},line={line},title={}::{message}", escape_property(file), escape_property(title))
 }
 
-fn data(text: &str) -> String {
+fn escape_message(text: &str) -> String {
     text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")
 }
 
-fn property(text: &str) -> String {
-    data(text).replace(':', "%3A").replace(',', "%2C")
+fn escape_property(text: &str) -> String {
+    escape_message(text).replace(':', "%3A").replace(',', "%2C")
 }

@@ -1,25 +1,23 @@
-//! When nothing was confirmed although publishers waited, and how long after a fault's end the next confirm came: the
-//! one rule for thresholds and pages.
+//! Computes outages and recovery times from publisher confirms. Thresholds and reports share this definition.
 //!
-//! Each queue is judged by itself ([`Service`]): one that has lost its majority is down, however well the others do.
+//! Each queue is measured separately ([`Service`]), so a healthy queue cannot hide one that lost its majority.
 //!
-//! A silence begins with a publish, or with the last confirm while others are still without an outcome, and lasts until
-//! the next confirm. In between some publishes may get another outcome, most often that nobody knows: their publishers
-//! try again, or cannot even connect. If no confirm comes at all, the silence lasts for as long as anybody waited, for
-//! an outcome or, until the load stops, for a connection.
+//! An outage starts at a publish, or at a confirm if other publishes are still pending. It ends at the next confirm.
+//! Nacks, returns and unknown outcomes do not end it. If no confirm follows, it lasts while any publisher waits for an
+//! outcome or, until the load stops, for a connection.
 
-mod watch;
+mod incremental;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub use self::watch::ServiceWatch;
+pub use self::incremental::ServiceWatch;
 use crate::Outcome;
 
-/// A shorter silence is worth no line on a page.
-pub(crate) const SILENCE_MIN_NS: u64 = 200_000_000;
+/// Reports do not show shorter outages.
+pub(crate) const OUTAGE_MIN_NS: u64 = 200_000_000;
 
-/// Whoever waited no longer than this when the load ended was not waiting for the faults to end with it.
-const PROMPT_NS: u64 = 1_000_000_000;
+/// A wait of up to this length across the end of the load counts as normal latency, not as waiting for the heal.
+const HEAL_GRACE_NS: u64 = 1_000_000_000;
 
 /// One attempt to publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,42 +27,42 @@ pub struct Attempt {
     pub outcome: Option<(Outcome, u64)>,
 }
 
-/// A time in which publishers waited and nothing was confirmed.
+/// An outage: an interval in which publishers waited and nothing was confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Silence {
     pub from_ns: u64,
     pub to_ns: u64,
 }
 
-/// What came after the end of a fault.
+/// How a queue recovered after a fault ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
     /// Publishers waited this long for the next confirm.
     Took(u64),
-    /// When the load ended, publishers had waited this long, nothing was confirmed, and faults ended with the load:
-    /// what came later owes it to that. 0: nobody waited.
+    /// The queue had not recovered when the load ended, after publishers had waited this many nanoseconds. Later
+    /// confirms do not count if they may result from the final heal. Zero means that no publisher was waiting.
     NotWithin(u64),
-    /// Another fault ended before the next confirm: it counts from there.
+    /// Another fault ended before the next confirm, and the recovery is attributed to that fault.
     Overtaken,
-    /// The load had stopped: nobody had to publish any more.
+    /// The fault ended after the load had stopped, so there is nothing to measure.
     AfterLoad,
 }
 
-/// What publishers met in a run.
+/// The availability of one queue, as its publishers observed it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Availability {
-    /// In order of time.
+    /// The outages, in time order.
     pub silences: Vec<Silence>,
-    /// In order of time.
+    /// The times of the confirms, in ascending order.
     confirms: Vec<u64>,
-    /// The last moment at which a publisher waited.
+    /// The last time at which a publisher was waiting.
     waited_until: u64,
     load_stopped: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Moment {
-    /// Before the outcomes of the same instant.
+enum Event {
+    /// Declared first, so that it sorts before outcomes with the same timestamp.
     Published,
     Confirmed,
     /// Nacked or returned.
@@ -75,64 +73,67 @@ enum Moment {
 }
 
 impl Availability {
-    /// `connected`: when each client had a new connection. `end_ns` is that of the run.
+    /// Computes availability. `connected` gives the time and client of each new connection. `end_ns` is the end of the
+    /// run.
     pub fn new(
         attempts: impl IntoIterator<Item = Attempt>,
         connected: impl IntoIterator<Item = (u64, u32)>,
         load_stopped_ns: Option<u64>,
         end_ns: u64,
     ) -> Self {
-        let mut moments: Vec<(u64, Moment)> = Vec::new();
+        let mut events: Vec<(u64, Event)> = Vec::new();
         for Attempt { client, at_ns, outcome } in attempts {
-            // Without confirms nobody waits: the outcome is unknown at once.
+            // Without confirm mode the outcome is unknown immediately, and the publisher does not wait.
             if outcome == Some((Outcome::Unknown, at_ns)) {
                 continue;
             }
-            moments.push((at_ns, Moment::Published));
-            moments.extend(outcome.map(|(outcome, at)| match outcome {
-                Outcome::Confirmed => (at, Moment::Confirmed),
-                Outcome::Nacked | Outcome::Returned => (at, Moment::Refused),
-                Outcome::Unknown => (at, Moment::Unknown(client)),
+            events.push((at_ns, Event::Published));
+            events.extend(outcome.map(|(outcome, at)| match outcome {
+                Outcome::Confirmed => (at, Event::Confirmed),
+                Outcome::Nacked | Outcome::Returned => (at, Event::Refused),
+                Outcome::Unknown => (at, Event::Unknown(client)),
             }));
         }
-        moments.extend(connected.into_iter().map(|(at, client)| (at, Moment::Connected(client))));
-        moments.extend(load_stopped_ns.map(|at| (at, Moment::LoadStopped)));
-        moments.sort_unstable();
-        let mut watch = Watch::default();
-        for (at, moment) in &moments {
-            watch.see(*at, *moment);
+        events.extend(connected.into_iter().map(|(at, client)| (at, Event::Connected(client))));
+        events.extend(load_stopped_ns.map(|at| (at, Event::LoadStopped)));
+        events.sort_unstable();
+        let mut tracker = OutageTracker::default();
+        for (at, event) in &events {
+            tracker.apply(*at, *event);
         }
-        watch.end(end_ns);
+        tracker.end(end_ns);
         Self {
-            silences: watch.silences,
-            confirms: watch.confirms,
-            waited_until: watch.waited_until,
+            silences: tracker.silences,
+            confirms: tracker.confirms,
+            waited_until: tracker.waited_until,
             load_stopped: load_stopped_ns.unwrap_or(u64::MAX),
         }
     }
 
-    /// The length of the longest silence.
+    /// The duration of the longest outage.
     pub fn unavailable_max_ns(&self) -> u64 {
-        self.silences.iter().map(|silence| silence.to_ns - silence.from_ns).max().unwrap_or(0)
+        self.silences.iter().map(|outage| outage.to_ns - outage.from_ns).max().unwrap_or(0)
     }
 
-    /// How long there had been no confirm when the load ended, if faults ended with it: nobody knows how long it would
-    /// have lasted. `None` if there were confirms, or no more than a moment had passed.
+    /// The duration, up to the end of the load, of an outage that only the final heal may have ended.
+    ///
+    /// `ended` holds the end times of the faults. Returns `None` if no fault or no outage lasted until the end of the
+    /// load, or if the outage was at most one second old.
     pub fn unended_ns(&self, ended: &[u64]) -> Option<u64> {
-        let spans = |silence: &&Silence| silence.from_ns < self.load_stopped && silence.to_ns > self.load_stopped;
+        let spans = |outage: &&Silence| outage.from_ns < self.load_stopped && outage.to_ns > self.load_stopped;
         let length = self.load_stopped - self.silences.iter().find(spans)?.from_ns;
-        (self.ended_with_load(ended) && length > PROMPT_NS).then_some(length)
+        (self.ended_with_load(ended) && length > HEAL_GRACE_NS).then_some(length)
     }
 
     fn ended_with_load(&self, ended: &[u64]) -> bool {
         ended.iter().any(|at| *at >= self.load_stopped)
     }
 
-    /// What came after each of the ends of faults, in the order given.
+    /// The recovery after each fault end time in `ended`, in the same order.
     pub fn recoveries(&self, ended: &[u64]) -> Vec<Recovery> {
         let mut sorted: Vec<u64> = ended.iter().copied().filter(|at| *at < self.load_stopped).collect();
         sorted.sort_unstable();
-        let rescued = self.ended_with_load(ended);
+        let healed_at_end = self.ended_with_load(ended);
         let recovery = |&at: &u64| {
             if at >= self.load_stopped {
                 return Recovery::AfterLoad;
@@ -142,11 +143,11 @@ impl Availability {
             if later.is_some_and(|later| next.is_none_or(|next| *later <= next)) {
                 return Recovery::Overtaken;
             }
-            // Who has nothing to publish waits for nothing.
+            // Idle time before the next publish does not count as waiting.
             let until = next.unwrap_or(self.waited_until);
-            let silence = self.silences.get(self.silences.partition_point(|silence| silence.to_ns < until));
-            let began = silence.map_or(until, |silence| silence.from_ns.max(at)).min(until);
-            let on_time = |next: &u64| !rescued || *next <= self.load_stopped || next - began <= PROMPT_NS;
+            let outage = self.silences.get(self.silences.partition_point(|outage| outage.to_ns < until));
+            let began = outage.map_or(until, |outage| outage.from_ns.max(at)).min(until);
+            let on_time = |next: &u64| !healed_at_end || *next <= self.load_stopped || next - began <= HEAL_GRACE_NS;
             match next.filter(on_time) {
                 Some(next) => Recovery::Took(next - began),
                 None => Recovery::NotWithin(until.min(self.load_stopped).saturating_sub(began)),
@@ -155,21 +156,24 @@ impl Availability {
         ended.iter().map(recovery).collect()
     }
 
-    /// The worst recovery: one that had not come about when the load ended, or else the longest. `None` if no fault
-    /// ended while the load was on and somebody waited.
+    /// The worst recovery: one that was unfinished when the load ended, or else the longest. `None` if no fault ended
+    /// during the load with a publisher waiting.
     pub fn worst_recovery(&self, ended: &[u64]) -> Option<Recovery> {
-        self.recoveries(ended).into_iter().filter(|recovery| recovery.rank().is_some()).max_by_key(|one| one.rank())
+        self.recoveries(ended)
+            .into_iter()
+            .filter(|recovery| recovery.rank().is_some())
+            .max_by_key(|recovery| recovery.rank())
     }
 
-    /// How long the worst recovery took, or was waited for.
+    /// The duration of the worst recovery, or the time waited if it did not finish.
     pub fn recovery_max_ns(&self, ended: &[u64]) -> Option<u64> {
         self.worst_recovery(ended)?.rank().map(|(_, length)| length)
     }
 }
 
 impl Recovery {
-    /// Whether it had not come about when the load ended, and its length; the worst is the greatest. `None` if there
-    /// was nothing to recover from.
+    /// A sort key that is greatest for the worst recovery: whether it was unfinished when the load ended, and its
+    /// duration. `None` if there was nothing to measure.
     pub fn rank(self) -> Option<(bool, u64)> {
         match self {
             Self::NotWithin(0) | Self::Overtaken | Self::AfterLoad => None,
@@ -179,14 +183,15 @@ impl Recovery {
     }
 }
 
-/// What the publishers of each queue met.
+/// The [`Availability`] of each queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Service {
     queues: BTreeMap<u32, Availability>,
 }
 
 impl Service {
-    /// Each attempt comes with its queue; the rest is as for [`Availability::new`].
+    /// Computes availability from attempts paired with their queue index. See [`Availability::new`] for the other
+    /// arguments.
     pub fn new(
         attempts: impl IntoIterator<Item = (u32, Attempt)>,
         connected: impl IntoIterator<Item = (u64, u32)>,
@@ -212,41 +217,45 @@ impl Service {
         Self { queues: by_queue.into_iter().map(queue).collect() }
     }
 
-    /// By the queues' numbers.
+    /// Iterates in order of queue index.
     pub fn queues(&self) -> impl DoubleEndedIterator<Item = (u32, &Availability)> {
         self.queues.iter().map(|(queue, availability)| (*queue, availability))
     }
 
-    /// The queue with the longest silence, the first of equals, and how long it was.
+    /// The queue with the longest outage, and the duration. The lowest index wins a tie.
     pub fn unavailable_max(&self) -> Option<(u32, u64)> {
-        self.queues().map(|(queue, one)| (queue, one.unavailable_max_ns())).rev().max_by_key(|(_, length)| *length)
+        self.queues()
+            .map(|(queue, availability)| (queue, availability.unavailable_max_ns()))
+            .rev()
+            .max_by_key(|(_, length)| *length)
     }
 
     /// The queue that was without confirms for the longest time when the load ended; see [`Availability::unended_ns`].
     pub fn unended(&self, ended: &[u64]) -> Option<(u32, u64)> {
-        let lengths = self.queues().filter_map(|(queue, one)| Some((queue, one.unended_ns(ended)?)));
+        let lengths = self.queues().filter_map(|(queue, availability)| Some((queue, availability.unended_ns(ended)?)));
         lengths.collect::<Vec<_>>().into_iter().rev().max_by_key(|(_, length)| *length)
     }
 
-    /// The longest recovery that came about before the load ended.
+    /// The duration of the longest finished recovery.
     pub fn recovered_max_ns(&self, ended: &[u64]) -> Option<u64> {
         let took = |recovery| if let Recovery::Took(length) = recovery { Some(length) } else { None };
-        self.queues().flat_map(|(_, one)| one.recoveries(ended)).filter_map(took).max()
+        self.queues().flat_map(|(_, availability)| availability.recoveries(ended)).filter_map(took).max()
     }
 
-    /// The queue with the worst recovery, the first of equals; see [`Availability::worst_recovery`].
+    /// The queue with the worst recovery; see [`Availability::worst_recovery`]. The lowest index wins a tie.
     pub fn worst_recovery(&self, ended: &[u64]) -> Option<(u32, Recovery)> {
-        let worst = self.queues().filter_map(|(queue, one)| Some((queue, one.worst_recovery(ended)?)));
+        let worst =
+            self.queues().filter_map(|(queue, availability)| Some((queue, availability.worst_recovery(ended)?)));
         worst.collect::<Vec<_>>().into_iter().rev().max_by_key(|(_, recovery)| recovery.rank())
     }
 }
 
 #[derive(Default)]
-struct Watch {
+struct OutageTracker {
     /// Publishes without an outcome.
     open: u64,
-    /// Publishers that were told nothing and have no connection since.
-    cut_off: BTreeSet<u32>,
+    /// Publishers that had an unknown outcome and have not reconnected since.
+    disconnected: BTreeSet<u32>,
     since: Option<u64>,
     waited_until: u64,
     now: u64,
@@ -255,45 +264,45 @@ struct Watch {
     confirms: Vec<u64>,
 }
 
-impl Watch {
-    fn see(&mut self, at: u64, moment: Moment) {
+impl OutageTracker {
+    fn apply(&mut self, at: u64, event: Event) {
         self.advance(at);
-        match moment {
-            Moment::Published => {
+        match event {
+            Event::Published => {
                 self.open += 1;
                 self.since.get_or_insert(at);
             }
-            Moment::Confirmed => {
+            Event::Confirmed => {
                 self.open = self.open.saturating_sub(1);
                 self.confirms.push(at);
-                self.break_silence(at);
+                self.end_outage(at);
                 self.since = (self.open > 0).then_some(at);
             }
-            Moment::Refused => self.open = self.open.saturating_sub(1),
-            Moment::Unknown(client) => {
+            Event::Refused => self.open = self.open.saturating_sub(1),
+            Event::Unknown(client) => {
                 self.open = self.open.saturating_sub(1);
                 if !self.load_stopped {
-                    self.cut_off.insert(client);
+                    self.disconnected.insert(client);
                 }
             }
-            Moment::Connected(client) => drop(self.cut_off.remove(&client)),
-            Moment::LoadStopped => {
+            Event::Connected(client) => drop(self.disconnected.remove(&client)),
+            Event::LoadStopped => {
                 self.load_stopped = true;
-                self.cut_off.clear();
+                self.disconnected.clear();
             }
         }
     }
 
     fn advance(&mut self, at: u64) {
         if at > self.now {
-            if self.open > 0 || !self.cut_off.is_empty() {
+            if self.open > 0 || !self.disconnected.is_empty() {
                 self.waited_until = at;
             }
             self.now = at;
         }
     }
 
-    fn break_silence(&mut self, at: u64) {
+    fn end_outage(&mut self, at: u64) {
         if let Some(from_ns) = self.since.take().filter(|since| *since < at) {
             self.silences.push(Silence { from_ns, to_ns: at });
         }
@@ -301,7 +310,7 @@ impl Watch {
 
     fn end(&mut self, at: u64) {
         self.advance(at);
-        self.break_silence(self.waited_until);
+        self.end_outage(self.waited_until);
     }
 }
 
@@ -324,43 +333,43 @@ mod tests {
     }
 
     fn silences(run: &Availability) -> Vec<(u64, u64)> {
-        run.silences.iter().map(|silence| (silence.from_ns, silence.to_ns)).collect()
+        run.silences.iter().map(|outage| (outage.from_ns, outage.to_ns)).collect()
     }
 
     #[test]
-    fn a_silence_lasts_until_the_next_confirm_whatever_else_publishers_hear() {
+    fn only_a_confirm_ends_an_outage() {
         let run = Availability::new([confirmed(0, 10), confirmed(500, 1600), confirmed(600, 1500)], NONE, None, 2000);
         assert_eq!(silences(&run), [(0, 10), (500, 1500), (1500, 1600)]);
         assert_eq!(run.unavailable_max_ns(), 1000);
-        // Given up, connected again, and tried again.
+        // The publisher gives up, reconnects and retries.
         let run = Availability::new([unknown(500, 700), confirmed(900, 1500)], [(800, 0)], Some(2000), 3000);
         assert_eq!(silences(&run), [(500, 1500)]);
     }
 
     #[test]
-    fn who_cannot_connect_any_more_has_waited_until_the_load_stopped() {
-        let cut_off = [confirmed(0, 10), unknown(500, 510)];
-        let run = Availability::new(cut_off, NONE, Some(2000), 3000);
+    fn a_publisher_that_cannot_reconnect_waits_until_the_load_stops() {
+        let disconnected = [confirmed(0, 10), unknown(500, 510)];
+        let run = Availability::new(disconnected, NONE, Some(2000), 3000);
         assert_eq!(silences(&run), [(0, 10), (500, 2000)]);
-        // It could connect, and had nothing more to publish.
-        let run = Availability::new(cut_off, [(600, 0)], Some(2000), 3000);
+        // The publisher reconnects and has nothing more to publish.
+        let run = Availability::new(disconnected, [(600, 0)], Some(2000), 3000);
         assert_eq!(silences(&run), [(0, 10), (500, 600)]);
     }
 
     #[test]
-    fn who_gives_up_after_the_load_has_waited_until_then() {
+    fn a_pending_publish_extends_an_outage_beyond_the_load() {
         let run = Availability::new([confirmed(0, 10), unknown(1200, 2200)], NONE, Some(2000), 9000);
         assert_eq!(silences(&run), [(0, 10), (1200, 2200)]);
         let run = Availability::new([confirmed(0, 10), attempt(1200, None)], NONE, Some(2000), 9000);
         assert_eq!(silences(&run), [(0, 10), (1200, 9000)]);
-        // Refused is an answer.
+        // A nack ends the wait.
         let refused = attempt(1200, Some((Outcome::Nacked, 1300)));
         let run = Availability::new([confirmed(0, 10), refused], NONE, Some(2000), 9000);
         assert_eq!(silences(&run), [(0, 10), (1200, 1300)]);
     }
 
     #[test]
-    fn who_asks_for_no_confirms_waits_for_none() {
+    fn publishes_without_confirm_mode_cause_no_outage() {
         let run = Availability::new([confirmed(0, 10), unknown(500, 500), unknown(900, 900)], NONE, Some(2000), 3000);
         assert_eq!(silences(&run), [(0, 10)]);
     }
@@ -376,35 +385,35 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_that_never_comes_counts_for_as_long_as_publishers_waited() {
-        let cut_off = [confirmed(0, 10), unknown(500, 510)];
-        let run = Availability::new(cut_off, NONE, Some(2000), 3000);
+    fn an_unfinished_recovery_counts_the_time_that_publishers_waited() {
+        let disconnected = [confirmed(0, 10), unknown(500, 510)];
+        let run = Availability::new(disconnected, NONE, Some(2000), 3000);
         assert_eq!(run.recoveries(&[1500, 2000]), [Recovery::NotWithin(500), Recovery::AfterLoad]);
         assert_eq!(run.recovery_max_ns(&[1500]), Some(500));
-        // Nobody waits any more.
-        let run = Availability::new(cut_off, [(600, 0)], Some(2000), 3000);
+        // No publisher is waiting when the fault ends.
+        let run = Availability::new(disconnected, [(600, 0)], Some(2000), 3000);
         assert_eq!(run.recovery_max_ns(&[1500]), None);
     }
 
     #[test]
-    fn what_is_confirmed_only_after_the_load_had_not_recovered_by_its_end() {
+    fn a_confirm_after_the_final_heal_does_not_count_as_recovery() {
         const SECOND: u64 = 1_000_000_000;
         let run = |confirm| {
             let attempts = [confirmed(0, 10), confirmed(5 * SECOND, confirm)];
             Availability::new(attempts, NONE, Some(20 * SECOND), 30 * SECOND)
         };
         let ended = [15 * SECOND, 20 * SECOND];
-        // All faults end with the load: that is what it was waiting for.
+        // The confirm arrives only after the final heal.
         assert_eq!(run(21 * SECOND).worst_recovery(&ended), Some(Recovery::NotWithin(5 * SECOND)));
         assert_eq!(run(21 * SECOND).unended_ns(&ended), Some(15 * SECOND));
         assert_eq!((run(19 * SECOND).unended_ns(&ended), run(21 * SECOND).unended_ns(&[15 * SECOND])), (None, None));
-        // None was left: it recovered by itself.
+        // No fault lasted until the heal, so the queue recovered without it.
         assert_eq!(run(21 * SECOND).worst_recovery(&[15 * SECOND]), Some(Recovery::Took(6 * SECOND)));
         assert_eq!(run(19 * SECOND).worst_recovery(&ended), Some(Recovery::Took(4 * SECOND)));
-        // It ended just before the load did, and did no harm.
+        // The fault ends just before the load, and the confirm follows promptly.
         let ended = [20 * SECOND - 5];
         assert_eq!(run(20 * SECOND + 5).worst_recovery(&ended), Some(Recovery::Took(10)));
-        // One that did not recover is worse than any that did.
+        // An unfinished recovery is worse than any finished one.
         let ended = [6 * SECOND, 19 * SECOND, 20 * SECOND];
         let attempts = [confirmed(5 * SECOND, 18 * SECOND), confirmed(18 * SECOND, 29 * SECOND)];
         let run = Availability::new(attempts, NONE, Some(20 * SECOND), 30 * SECOND);
@@ -414,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_nothing_to_publish_when_a_fault_ends_waits_from_the_next_publish_on() {
+    fn the_recovery_of_an_idle_publisher_starts_at_its_next_publish() {
         let run = Availability::new([confirmed(0, 10), confirmed(900, 920)], NONE, Some(1000), 2000);
         assert_eq!(
             (run.recoveries(&[100]), run.recoveries(&[910])),
@@ -423,16 +432,17 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_that_is_down_is_not_hidden_by_another_that_is_well() {
-        let well = (0..100u64).map(|n| (1, confirmed(n * 10, n * 10 + 5)));
+    fn a_healthy_queue_does_not_hide_an_unavailable_one() {
+        let healthy = (0..100u64).map(|n| (1, confirmed(n * 10, n * 10 + 5)));
         let down = [(0, confirmed(0, 7)), (0, confirmed(300, 900))];
-        let service = Service::new(down.into_iter().chain(well), NONE, Some(1000), 2000);
+        let service = Service::new(down.into_iter().chain(healthy), NONE, Some(1000), 2000);
         assert_eq!(service.unavailable_max(), Some((0, 600)));
         assert_eq!(service.worst_recovery(&[500]), Some((0, Recovery::Took(400))));
-        // A client that is cut off from its queue waits for that queue only.
+        // A disconnected client affects only the queue that it publishes to.
         let attempts = [(0, unknown(0, 100)), (1, Attempt { client: 1, ..confirmed(0, 10) })];
         let service = Service::new(attempts, [(400, 0), (700, 1)], Some(1000), 2000);
-        let longest: Vec<_> = service.queues().map(|(queue, one)| (queue, one.unavailable_max_ns())).collect();
+        let longest: Vec<_> =
+            service.queues().map(|(queue, availability)| (queue, availability.unavailable_max_ns())).collect();
         assert_eq!(longest, [(0, 400), (1, 10)]);
     }
 }

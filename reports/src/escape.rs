@@ -1,62 +1,40 @@
-//! The only ways in which text from outside enters a document.
+//! Escaping of untrusted text, beyond the markup escaping that maud and quick-junit do.
 //!
-//! Scenario names, explanations and file texts are whatever a user or a broker wrote. None of it may become markup,
-//! and none of it may be invisible: control characters and bidirectional overrides are shown as what they are.
+//! Scenario names, explanations and file contents come from users and brokers. They must not become markup or hide
+//! other text, so control characters and bidirectional overrides are replaced with visible characters.
 
-/// Text for HTML, in element content and in quoted attributes.
-pub(crate) fn html(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&#39;"),
-            '\n' | '\t' => out.push(c),
-            c => out.push(visible(c)),
+use std::fmt::Write;
+
+use maud::{Markup, PreEscaped};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Makes control characters and bidirectional overrides visible. Line feeds and tabs are kept.
+pub(crate) fn show_controls(text: &str) -> String {
+    text.chars().map(|c| if c == '\n' || c == '\t' { c } else { visible(c) }).collect()
+}
+
+/// Percent-encodes a query value or a path segment.
+pub(crate) fn url_component(text: &str) -> String {
+    const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    utf8_percent_encode(text, ENCODED).to_string()
+}
+
+/// Serializes JSON for a `<script>` element, where only `<` can end the element or open a comment.
+///
+/// Control characters are written as JSON escapes, so applying [`show_controls`] to the page does not alter the data.
+pub(crate) fn json_in_script(value: &serde_json::Value) -> Markup {
+    let mut out = String::new();
+    for c in value.to_string().chars() {
+        if matches!(c, '<' | '\u{2028}' | '\u{2029}') || visible(c) != c {
+            let _ = write!(out, "\\u{:04x}", u32::from(c));
+        } else {
+            out.push(c);
         }
     }
-    out
+    PreEscaped(out)
 }
 
-/// Text for one part of an address: a value of a query, or a folder's name.
-pub(crate) fn query(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(char::from(byte)),
-            byte => out.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    out
-}
-
-/// Text for XML 1.0, in element content and in quoted attributes: line breaks and tabs survive in both.
-pub(crate) fn xml(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        match c {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            '\'' => out.push_str("&apos;"),
-            '\n' => out.push_str("&#10;"),
-            '\t' => out.push_str("&#9;"),
-            '\u{fffe}' | '\u{ffff}' => out.push(char::REPLACEMENT_CHARACTER),
-            c => out.push(visible(c)),
-        }
-    }
-    out
-}
-
-/// JSON for the inside of a `<script>` element, where only `<` can end it or open a comment.
-pub(crate) fn json_in_script(value: &serde_json::Value) -> String {
-    value.to_string().replace('<', "\\u003c").replace('\u{2028}', "\\u2028").replace('\u{2029}', "\\u2029")
-}
-
-/// Text for one line of Markdown, table cells included.
+/// Escapes text for one line of Markdown or a table cell.
 pub(crate) fn markdown(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 16);
     for c in text.chars() {
@@ -75,21 +53,20 @@ pub(crate) fn markdown(text: &str) -> String {
     out
 }
 
-/// Code within one line of Markdown, table cells included: a table ends a cell at a `|` even within code.
+/// Formats inline code for Markdown. It uses `<code>`, because a `|` ends a table cell even between backticks.
 pub(crate) fn markdown_code(text: &str) -> String {
-    let text: String = text.chars().map(|c| if c == '\n' || c == '\t' { ' ' } else { visible(c) }).collect();
-    format!("<code>{}</code>", markdown(&text))
+    format!("<code>{}</code>", markdown(text))
 }
 
 /// A fenced code block that nothing in `text` can close.
 pub(crate) fn markdown_code_block(text: &str) -> String {
-    let text: String = text.chars().map(|c| if c == '\n' || c == '\t' { c } else { visible(c) }).collect();
+    let text = show_controls(text);
     let longest = text.split(|c| c != '`').map(str::len).max().unwrap_or(0);
     let fence = "`".repeat(longest.max(2) + 1);
     format!("{fence}sh\n{text}\n{fence}\n")
 }
 
-/// `text` within `limit` characters, with an ellipsis where something was cut.
+/// Truncates `text` to `limit` characters, and appends an ellipsis if it was longer.
 pub(crate) fn clip(text: &str, limit: usize) -> String {
     match text.char_indices().nth(limit) {
         None => text.to_owned(),
@@ -97,7 +74,7 @@ pub(crate) fn clip(text: &str, limit: usize) -> String {
     }
 }
 
-/// Controls become their pictures (U+2400 and up), overrides of the writing direction the replacement character.
+/// Maps ASCII controls to Unicode Control Pictures, and C1 controls and bidirectional overrides to U+FFFD.
 fn visible(c: char) -> char {
     match c {
         '\u{0}'..='\u{1f}' => char::from_u32(0x2400 + c as u32).unwrap_or(char::REPLACEMENT_CHARACTER),
@@ -112,18 +89,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn markup_in_a_name_stays_text() {
-        assert_eq!(html("<script>\"'&"), "&lt;script&gt;&quot;&#39;&amp;");
-        assert_eq!(json_in_script(&serde_json::json!("</script><!--")), "\"\\u003c/script>\\u003c!--\"");
+    fn json_cannot_close_its_script_element() {
+        assert_eq!(json_in_script(&serde_json::json!("</script><!--")).0, "\"\\u003c/script>\\u003c!--\"");
     }
 
     #[test]
-    fn xml_holds_no_character_that_xml_forbids() {
-        assert_eq!(xml("a\u{0}b\u{1b}c\u{fffe}\n\t"), "a\u{2400}b\u{241b}c\u{fffd}&#10;&#9;");
+    fn showing_controls_does_not_alter_embedded_json() {
+        let value = serde_json::json!("\u{0}\u{7f}\u{85}\u{202e}");
+        let embedded = show_controls(&json_in_script(&value).0);
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&embedded).unwrap(), value);
     }
 
     #[test]
-    fn a_cell_of_a_markdown_table_cannot_be_left() {
+    fn text_cannot_end_a_markdown_table_cell() {
         assert_eq!(markdown("a|b\n*c* `d` <i>"), "a\\|b \\*c\\* \\`d\\` &lt;i&gt;");
     }
 
@@ -133,12 +111,12 @@ mod tests {
     }
 
     #[test]
-    fn overrides_of_the_writing_direction_are_shown() {
-        assert_eq!(html("pub\u{202e}1"), "pub\u{fffd}1");
+    fn bidirectional_overrides_are_made_visible() {
+        assert_eq!(show_controls("pub\u{202e}1"), "pub\u{fffd}1");
     }
 
     #[test]
-    fn clipping_counts_characters_and_says_so() {
+    fn clipping_counts_characters_and_adds_an_ellipsis() {
         assert_eq!(clip("äöü", 3), "äöü");
         assert_eq!(clip("äöüß", 3), "äöü…");
     }

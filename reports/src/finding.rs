@@ -1,21 +1,16 @@
-//! What a run found, in words: the headline, and the one sentence that says why.
+//! The headline and the reasons of a run's verdict, which all report formats share.
 
 use crate::{
     InvariantResult, InvariantVerdict, RunRecord, Unmade, Verdict,
-    quantity::{count, list, some},
+    quantity::{count, list, plural},
     violated,
 };
 
-/// A verdict as one word or two.
-pub(crate) fn word(verdict: Verdict) -> &'static str {
-    verdict.word()
-}
-
-/// The finding that follows the verdict's word: "13 invariants hold through 3 faults".
+/// The summary that follows the verdict: "13 invariants hold under 3 faults".
 pub(crate) fn headline(run: &RunRecord) -> String {
     let found = match run.warnings().count() {
-        0 => found(run),
-        warnings => format!("{}; {}", found(run), some(warnings, "warning")),
+        0 => summary(run),
+        warnings => format!("{}; {}", summary(run), plural(warnings, "warning")),
     };
     match remarks(run) {
         Some(remarks) => format!("{found}; {remarks}"),
@@ -23,57 +18,57 @@ pub(crate) fn headline(run: &RunRecord) -> String {
     }
 }
 
-/// What the verdict does not say, since it is no violation, and a user wants to know. `None` if there is nothing.
+/// Describes notable events that are not violations: lock overlaps and consumer timeouts. `None` if there were none.
 pub fn remarks(run: &RunRecord) -> Option<String> {
     let remarks: Vec<String> = lock_overlaps(run).into_iter().chain(timeouts(run)).collect();
     (!remarks.is_empty()).then(|| remarks.join("; "))
 }
 
-/// That workers were slower than their broker's patience.
+/// Describes the channels that the broker closed because of a consumer timeout.
 fn timeouts(run: &RunRecord) -> Option<String> {
-    let closed = times(run, "consumer-timeout")?;
-    Some(format!("{} closed, since a client kept a message for too long (consumer timeout)", some(closed, "channel")))
+    let closed = occurrences(run, "consumer-timeout")?;
+    Some(format!("{} closed by the consumer timeout", plural(closed, "channel")))
 }
 
-/// How often something happened that need not; `None` if never.
-fn times(run: &RunRecord, what: &str) -> Option<usize> {
+/// How often a `sometimes` condition occurred; `None` if it never did.
+fn occurrences(run: &RunRecord, what: &str) -> Option<usize> {
     let count = run.sometimes.iter().find(|result| result.name == what && result.count > 0)?.count;
     Some(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// What the verdict does not say of a lock: that clients believed to hold it at the same time, which no queue can keep
-/// them from. `None` if none did.
+/// Describes how often several clients believed that they held the lock at once. A queue cannot prevent this, so it is
+/// not a violation. `None` if it never happened.
 pub fn lock_overlaps(run: &RunRecord) -> Option<String> {
-    let overlaps = some(times(run, "lock-overlap")?, "overlap");
-    let holds = |one: &InvariantResult| one.name == "lock" && one.verdict == InvariantVerdict::Holds;
+    let overlaps = plural(occurrences(run, "lock-overlap")?, "overlap");
+    let holds = |result: &InvariantResult| result.name == "lock" && result.verdict == InvariantVerdict::Holds;
     Some(match run.invariants.iter().any(holds) {
         true => format!("lock holds in the broker's state; {overlaps} at clients"),
         false => format!("lock: {overlaps} at clients"),
     })
 }
 
-fn found(run: &RunRecord) -> String {
+fn summary(run: &RunRecord) -> String {
     match run.verdict {
         Verdict::Pass => {
-            let violated = named(run, InvariantVerdict::Violated);
+            let violated = names_with(run, InvariantVerdict::Violated);
             if violated.is_empty() {
-                let holding = named(run, InvariantVerdict::Holds).len() - run.warnings().count();
-                format!("{} {} {}", some(holding, "invariant"), verb(holding, "holds", "hold"), through_faults(run))
+                let holding = names_with(run, InvariantVerdict::Holds).len() - run.warnings().count();
+                format!("{} {} {}", plural(holding, "invariant"), verb(holding, "holds", "hold"), fault_clause(run))
             } else {
-                format!("found what the scenario expects: {} violated", list(&violated))
+                format!("as the scenario expects: {} violated", list(&violated))
             }
         }
         Verdict::Violated => {
-            // First what the user lost. Records of earlier versions do not say it.
+            // Start with the impact on the user. Records of earlier versions do not have it.
             let lost = run.violated().find_map(|result| result.lost.as_ref());
             let lost = lost.map(|lost| format!("{lost}: ")).unwrap_or_default();
-            match named(run, InvariantVerdict::Violated).as_slice() {
+            match names_with(run, InvariantVerdict::Violated).as_slice() {
                 [] => "an expected violation was not found".to_owned(),
-                [only] => format!("{lost}{only} does not hold {}", through_faults(run)),
-                many => format!("{lost}{} invariants do not hold: {}", many.len(), list(many)),
+                [only] => format!("{lost}{only} is violated {}", fault_clause(run)),
+                many => format!("{lost}{} invariants are violated: {}", many.len(), list(many)),
             }
         }
-        Verdict::Undecided => match named(run, InvariantVerdict::Undecided).as_slice() {
+        Verdict::Undecided => match names_with(run, InvariantVerdict::Undecided).as_slice() {
             [] => "the run could not be judged".to_owned(),
             names => format!("{} could not be decided", list(names)),
         },
@@ -91,18 +86,18 @@ fn found(run: &RunRecord) -> String {
             if crossed.is_empty() { "a limit was exceeded".to_owned() } else { list(&crossed) }
         }
         Verdict::Regression => "a metric is worse than in the baseline".to_owned(),
-        Verdict::Incomplete => "the run was cut short".to_owned(),
+        Verdict::Incomplete => "the run was stopped early".to_owned(),
         Verdict::NotDeterministic => "the same seed gave two different runs".to_owned(),
         Verdict::Internal => "the harness failed, not the broker".to_owned(),
     }
 }
 
-/// Why, in sentences, the most important first; never empty.
+/// The reasons for the verdict, the most important first. Never empty.
 pub(crate) fn reasons(run: &RunRecord) -> Vec<String> {
     if !run.reasons.is_empty() {
         return run.reasons.clone();
     }
-    let witnesses: Vec<String> = run.violated().filter_map(said).collect();
+    let witnesses: Vec<String> = run.violated().filter_map(explanation).collect();
     if !witnesses.is_empty() {
         return witnesses;
     }
@@ -112,7 +107,7 @@ pub(crate) fn reasons(run: &RunRecord) -> Vec<String> {
         n => format!("{} with an unknown outcome", count(n)),
     };
     let checked = match run.verdict {
-        Verdict::Pass => ", and every required check had something to look at",
+        Verdict::Pass => ", and every required check had data to check",
         _ => "",
     };
     vec![format!(
@@ -123,8 +118,8 @@ pub(crate) fn reasons(run: &RunRecord) -> Vec<String> {
     )]
 }
 
-/// The order in which invariants are shown: what needs attention first.
-pub(crate) fn by_urgency(invariants: &[InvariantResult]) -> Vec<&InvariantResult> {
+/// Sorts invariants for display, the most severe result first.
+pub(crate) fn by_severity(invariants: &[InvariantResult]) -> Vec<&InvariantResult> {
     let mut others: Vec<&InvariantResult> =
         invariants.iter().filter(|invariant| invariant.verdict != InvariantVerdict::Violated).collect();
     others.sort_by_key(|invariant| {
@@ -141,18 +136,18 @@ pub(crate) fn by_urgency(invariants: &[InvariantResult]) -> Vec<&InvariantResult
     violated(invariants).chain(others).collect()
 }
 
-/// "Pass: all 12 runs"; what leads up to a colon is the word of `verdict`, the sweep's.
+/// The headline of a sweep, such as "Pass: all 12 runs". Any text before a colon is the label of `verdict`.
 pub(crate) fn overall(runs: &[&RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
     let passed = runs.iter().filter(|run| run.verdict == Verdict::Pass).count();
-    let word = word(verdict);
+    let word = verdict.word();
     match (passed, runs.len()) {
-        (passed, made) if !unmade.runs.is_empty() => {
+        (passed, executed) if !unmade.runs.is_empty() => {
             let missing = unmade.runs.len();
-            format!("{word}: {passed} of {} pass, {} not made", some(made + missing, "run"), count(missing as u64))
+            format!("{word}: {passed} of {} pass, {} skipped", plural(executed + missing, "run"), count(missing as u64))
         }
         (_, 0) => "Nothing was run".to_owned(),
         (passed, total) if passed == total && verdict != Verdict::Pass => {
-            format!("{word}: {} made, none failed", some(total, "run"))
+            format!("{word}: {} finished, none failed", plural(total, "run"))
         }
         (1, 1) => "The run passes".to_owned(),
         (0, 1) => "The run does not pass".to_owned(),
@@ -168,7 +163,7 @@ fn vacuous(run: &RunRecord) -> String {
     let mut found = Vec::new();
     let missed = run.faults.iter().filter(|fault| !fault.bit && !fault.may_miss).count();
     if missed > 0 {
-        found.push(format!("{} had no effect", some(missed, "fault")));
+        found.push(format!("{} had no effect", plural(missed, "fault")));
     }
     let unreached: Vec<&str> =
         run.sometimes.iter().filter(|s| s.required && s.count == 0).map(|s| s.name.as_str()).collect();
@@ -187,19 +182,19 @@ fn vacuous(run: &RunRecord) -> String {
     if found.is_empty() { "the run proves nothing".to_owned() } else { found.join("; ") }
 }
 
-fn through_faults(run: &RunRecord) -> String {
+fn fault_clause(run: &RunRecord) -> String {
     match run.faults.iter().filter(|fault| fault.bit).count() {
         0 => "without any fault".to_owned(),
-        bit => format!("through {}", some(bit, "fault")),
+        effective => format!("under {}", plural(effective, "fault")),
     }
 }
 
-fn said(invariant: &InvariantResult) -> Option<String> {
+fn explanation(invariant: &InvariantResult) -> Option<String> {
     invariant.explanation.as_ref().map(|explanation| format!("{}: {explanation}", invariant.name))
 }
 
-fn named(run: &RunRecord, verdict: InvariantVerdict) -> Vec<&str> {
-    by_urgency(&run.invariants).into_iter().filter(|i| i.verdict == verdict).map(|i| i.name.as_str()).collect()
+fn names_with(run: &RunRecord, verdict: InvariantVerdict) -> Vec<&str> {
+    by_severity(&run.invariants).into_iter().filter(|i| i.verdict == verdict).map(|i| i.name.as_str()).collect()
 }
 
 fn verb<'a>(n: usize, singular: &'a str, plural: &'a str) -> &'a str {

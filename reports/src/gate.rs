@@ -1,14 +1,14 @@
-//! What a gate decided: one verdict, and each thing that its policy asks for with what came of it.
+//! The result of a gate: the overall verdict, and the result of each check in its policy.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Verdict;
 
-/// The version of [`GateRecord`]'s shape, raised when a field changes its meaning or goes away.
+/// The format version of [`GateRecord`]. It increases when a field changes its meaning or is removed.
 pub const GATE_VERSION: u32 = 1;
 
-/// One call of `ferret gate`.
+/// The result of one invocation of `ferret gate`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct GateRecord {
     /// [`GATE_VERSION`].
@@ -17,28 +17,28 @@ pub struct GateRecord {
     pub name: String,
     /// The policy file, as given on the command line.
     pub policy: String,
-    /// The program: see [`crate::SweepRecord::build`].
+    /// Identifies the executable; see [`crate::SweepRecord::build`].
     pub build: String,
-    /// The worst of the checks.
+    /// The worst verdict of all checks.
     pub verdict: Verdict,
     pub checks: Vec<GateCheck>,
-    /// What differs from the baseline, the worst first; empty without one.
+    /// The metrics that differ from the baseline, the worst first. Empty if there is no baseline.
     pub moves: Vec<MetricMove>,
     /// See [`crate::SweepRecord::results_hash`].
     pub results_hash: String,
 }
 
-/// One thing that the policy asks for.
+/// The result of one requirement of the policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct GateCheck {
-    /// What is asked, in a few words.
+    /// A short name for the requirement.
     pub name: String,
     pub verdict: Verdict,
-    /// What was found, in a sentence.
+    /// The result, in one sentence.
     pub finding: String,
-    /// 1-based line of the policy file that asks for it.
+    /// The 1-based line of the requirement in the policy file.
     pub line: u32,
-    /// The command that shows what was found, where one run does.
+    /// The command that reproduces the result, if a single run does.
     pub replay: Option<String>,
 }
 
@@ -48,24 +48,25 @@ pub struct MetricMove {
     pub scenario: String,
     /// A metric's name, such as `confirm.p99`.
     pub metric: String,
-    /// How many seeds measured it now.
+    /// The number of seeds that measured the metric in this sweep.
     pub seeds: u64,
-    /// … and in the baseline.
+    /// The number of seeds that measured the metric in the baseline.
     #[serde(default)]
     pub baseline_seeds: u64,
-    /// The mean over the seeds, in nanoseconds or in messages.
+    /// The baseline's mean over its seeds, in nanoseconds or messages.
     pub was: f64,
     pub now: f64,
-    /// `was` and `now` as people read them.
+    /// `was`, formatted with its unit.
     pub was_text: String,
     pub now_text: String,
-    /// In per cent of `was`; `None` if that is 0.
+    /// The change as a percentage of `was`; `None` if `was` is 0.
     pub change_percent: Option<f64>,
-    /// Worse by more than is tolerated, for sure.
+    /// Whether the metric is worse by more than the tolerance, with statistical significance.
     pub regression: bool,
-    /// How sure it is that this is a change and no chance: of what looks worse by more than is tolerated, that it is.
+    /// The confidence that the change is not random. If the metric appears worse by more than the tolerance, the
+    /// confidence that it exceeds the tolerance.
     #[serde(default)]
     pub sure_percent: f64,
-    /// The worst seed of now, if it is worse on the whole.
+    /// The worst seed of this sweep, if the metric got worse overall.
     pub worst_seed: Option<u64>,
 }

@@ -1,20 +1,20 @@
-//! A judged history, as far as a page shows it.
+//! The input of the `ferret judge` page.
 
 use crate::InvariantVerdict;
 
-/// What was found out about a recorded history.
+/// The result of checking a recorded history.
 #[derive(Clone, Debug)]
 pub struct HistoryRecord {
-    /// Where it was read from.
+    /// The path of the history file.
     pub path: String,
-    /// Model, size and format in a line.
+    /// One line with the model, the size and the format.
     pub summary: String,
     pub verdict: InvariantVerdict,
-    /// Why it does not hold.
+    /// The reason for the verdict, if the history does not pass.
     pub explanation: Option<String>,
     /// How many operations the history has.
     pub total: u64,
-    /// The ones to show, at most a few hundred.
+    /// The operations to display, at most a few hundred.
     pub operations: Vec<HistoryOperation>,
 }
 
@@ -23,14 +23,14 @@ pub struct HistoryRecord {
 pub struct HistoryOperation {
     pub process: String,
     pub label: String,
-    /// Where it stands in the file.
+    /// The location in the file, such as `line 7`.
     pub place: String,
     /// In the history's unit of time.
     pub start: u64,
-    /// `None`: of unknown outcome.
+    /// `None` if the outcome is unknown.
     pub end: Option<u64>,
-    /// Whether it is part of why the history does not hold.
+    /// Whether the operation is part of the witness.
     pub witness: bool,
-    /// Whether it has no place.
+    /// Whether the operation fits into no valid order.
     pub offending: bool,
 }

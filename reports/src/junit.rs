@@ -1,25 +1,29 @@
-//! JUnit XML: one suite per scenario, one case per seed, or per group of seeds where there are many; a gate's checks
-//! are a suite of their own.
+//! JUnit XML: one suite per scenario, and one case per seed or group of seeds. A gate's checks form a separate suite.
 //!
-//! The dialect is the one that CI systems read in common (the Ant schema with properties in cases). A run that did
-//! not pass is a `failure`; a bug of the harness is an `error`. What is `skipped` was planned and not run; what was run
-//! never is: undecided is not a pass.
+//! A run that did not pass is a `failure`, even if it is undecided. A bug in the harness is an `error`. Only planned
+//! runs that were not executed are `skipped`. There are no timestamps or random ids, so the output is reproducible.
 
-use std::{
-    collections::BTreeMap,
-    fmt::{self, Write},
+use std::{collections::BTreeMap, fmt::Write, time::Duration};
+
+use quick_junit::{NonSuccessKind, Property, Report, TestCase, TestCaseStatus, TestSuite, XmlString};
+
+use crate::{
+    GateCheck, GateRecord, InvariantVerdict, RunRecord, Unmade, Verdict, escape::show_controls, finding, title::Titles,
 };
-
-use crate::{GateCheck, GateRecord, InvariantVerdict, RunRecord, Unmade, Verdict, escape::xml, finding, title::Titles};
 
 /// A scenario with more seeds than this has one case per group.
 const CASES_MAX: usize = 20;
 /// Seeds per group. The groups begin at 1, 26, 51, …, so that a case keeps its name when the range of seeds changes.
 const GROUP_SEEDS: u64 = 25;
-/// The most failures of a group that are told in full.
+/// The maximum number of failures per group that include their witnesses.
 const GROUP_DETAILS_MAX: usize = 5;
 
-/// A seed of a scenario, and its run if it was made.
+// quick-junit strips tabs, and writes line feeds in attributes literally, where parsers read them as spaces. These
+// placeholders become character references after serialization. XML forbids both code points, so no text needs them.
+const LINE_FEED_PLACEHOLDER: &str = "\u{fffe}";
+const TAB_PLACEHOLDER: &str = "\u{ffff}";
+
+/// A planned seed, with its record if it was run.
 #[derive(Clone, Copy)]
 struct Seed<'a> {
     seed: u64,
@@ -29,7 +33,7 @@ struct Seed<'a> {
 /// The seeds of one scenario.
 struct Suite<'a> {
     name: &'a str,
-    /// The name, or more if another suite has the same: CI systems take equal ones for one.
+    /// The name, with the path added if it is ambiguous. CI systems merge suites that share a name.
     title: String,
     path: &'a str,
     seeds: Vec<Seed<'a>>,
@@ -40,7 +44,7 @@ pub fn render_junit(runs: &[RunRecord], unmade: &Unmade) -> String {
     render(runs, unmade, None)
 }
 
-/// The same, with the checks of a gate in front.
+/// Renders runs like [`render_junit`], preceded by a suite with the checks of a gate.
 pub fn render_gate_junit(runs: &[RunRecord], unmade: &Unmade, gate: &GateRecord) -> String {
     render(runs, unmade, Some(gate))
 }
@@ -58,156 +62,98 @@ fn render(runs: &[RunRecord], unmade: &Unmade, gate: Option<&GateRecord>) -> Str
     for run in &unmade.runs {
         add((&run.scenario, &run.path), Seed { seed: run.seed, run: None });
     }
-    let groups: Vec<Vec<Vec<Seed<'_>>>> = suites.iter().map(|suite| grouped(&suite.seeds)).collect();
-    let checks = gate.map_or(&[][..], |gate| &gate.checks);
-    let mut all = Totals::of_checks(checks);
-    groups.iter().for_each(|groups| all.add(Totals::of_groups(groups)));
-    let mut out = String::from("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n");
-    let _ = writeln!(out, "<testsuites name=\"ferret\" {all}>");
-    if let Some(gate) = gate {
-        let name = xml(&format!("gate {}", gate.name));
-        let _ = writeln!(out, "  <testsuite name=\"{name}\" {}>", Totals::of_checks(checks));
-        checks.iter().for_each(|check| check_case(&mut out, gate, check));
-        out.push_str("  </testsuite>\n");
-    }
-    for (suite, groups) in suites.iter().zip(&groups) {
-        let _ = writeln!(out, "  <testsuite name=\"{}\" {}>", xml(&suite.title), Totals::of_groups(groups));
-        for group in groups {
-            match group[..] {
-                // Of many seeds, one alone is a group, too: the next range may have more of it.
-                [one] if suite.seeds.len() <= CASES_MAX => case(&mut out, suite, one, &unmade.why),
-                _ => group_case(&mut out, suite, group, &unmade.why),
-            }
-        }
-        out.push_str("  </testsuite>\n");
-    }
-    out.push_str("</testsuites>\n");
-    out
+    let mut report = Report::new("ferret");
+    report.add_test_suites(gate.map(gate_suite));
+    report.add_test_suites(suites.iter().map(|suite| scenario_suite(suite, &unmade.why)));
+    report.set_time(total(report.test_suites.iter().filter_map(|suite| suite.time)));
+    let xml = report.to_string().expect("writing to memory cannot fail");
+    xml.replace(LINE_FEED_PLACEHOLDER, "&#10;").replace(TAB_PLACEHOLDER, "&#9;")
 }
 
-/// One group per seed, or per [`GROUP_SEEDS`] seeds, in order of the first of each.
-fn grouped<'a>(seeds: &[Seed<'a>]) -> Vec<Vec<Seed<'a>>> {
-    if seeds.len() <= CASES_MAX {
-        return seeds.iter().map(|one| vec![*one]).collect();
+fn gate_suite(gate: &GateRecord) -> TestSuite {
+    let title = format!("gate {}", gate.name);
+    let case = |check: &GateCheck| test_case(&title, &check.name, &gate.policy, check_status(gate, check));
+    test_suite(&title, gate.checks.iter().map(case))
+}
+
+fn check_status(gate: &GateRecord, check: &GateCheck) -> TestCaseStatus {
+    if check.verdict == Verdict::Pass {
+        return TestCaseStatus::success();
+    }
+    let replay = check.replay.as_ref().map(|replay| format!("\n\nReplay: {replay}")).unwrap_or_default();
+    let text = format!("{}\n{}, line {}{replay}", check.finding, gate.policy, check.line);
+    failure(check.verdict, &check.finding, &text)
+}
+
+fn scenario_suite(suite: &Suite<'_>, skip_reason: &str) -> TestSuite {
+    if suite.seeds.len() <= CASES_MAX {
+        return test_suite(&suite.title, suite.seeds.iter().map(|seed| seed_case(suite, *seed, skip_reason)));
     }
     let mut groups: BTreeMap<u64, Vec<Seed<'_>>> = BTreeMap::new();
-    for one in seeds {
-        groups.entry(group_of(one.seed)).or_default().push(*one);
+    for seed in &suite.seeds {
+        groups.entry(group_of(seed.seed)).or_default().push(*seed);
     }
-    groups.into_values().collect()
+    test_suite(&suite.title, groups.values().map(|group| group_case(suite, group, skip_reason)))
 }
 
-/// The first seed of the group that a seed belongs to, less one. Seed 0 is in the first group.
+/// The offset of a seed's group: 0 for seeds 0 to 25, 25 for seeds 26 to 50, and so on.
 fn group_of(seed: u64) -> u64 {
     seed.saturating_sub(1) / GROUP_SEEDS * GROUP_SEEDS
 }
 
-fn group_case(out: &mut String, suite: &Suite<'_>, group: &[Seed<'_>], why: &str) {
-    let from = group_of(group[0].seed);
-    let made: Vec<&RunRecord> = group.iter().filter_map(|one| one.run).collect();
-    let wall = made.iter().map(|run| run.wall_seconds).filter(|seconds| seconds.is_finite()).sum();
-    let _ = writeln!(
-        out,
-        "    <testcase classname=\"{}\" name=\"seeds {} to {}\" file=\"{}\" time=\"{}\">",
-        xml(&suite.title),
-        from + 1,
-        from.saturating_add(GROUP_SEEDS),
-        xml(suite.path),
-        time(wall)
-    );
-    let unmade = group.len() - made.len();
-    let not_run = (unmade > 0).then(|| format!("{unmade} of {} seeds were not run: {why}", group.len()));
-    let failed: Vec<&RunRecord> = made.iter().copied().filter(|run| run.verdict != Verdict::Pass).collect();
-    if let Some(worst) = failed.iter().max_by_key(|run| run.verdict) {
-        let count = format!("{} of {} seeds", failed.len(), group.len());
-        let message = format!("{}: {count}; {}", finding::word(worst.verdict), finding::headline(worst));
-        let mut text = String::new();
-        for (index, run) in failed.iter().enumerate() {
-            let _ = write!(text, "{}seed {}: ", if index > 0 { "\n\n" } else { "" }, run.seed);
-            match index < GROUP_DETAILS_MAX {
-                true => text.push_str(&details(run)),
-                false => drop(write!(text, "{}\n{}: {}", finding::headline(run), run.replay_label(), run.replay)),
-            }
-        }
-        text.extend(not_run.map(|not_run| format!("\n\n{not_run}")));
-        failure(out, worst.verdict, &message, &text);
-    } else if let Some(not_run) = not_run {
-        skipped(out, &not_run);
-    }
-    out.push_str("    </testcase>\n");
+fn group_case(suite: &Suite<'_>, group: &[Seed<'_>], skip_reason: &str) -> TestCase {
+    let offset = group_of(group[0].seed);
+    let name = format!("seeds {} to {}", offset + 1, offset.saturating_add(GROUP_SEEDS));
+    let runs: Vec<&RunRecord> = group.iter().filter_map(|seed| seed.run).collect();
+    let mut case = test_case(&suite.title, &name, suite.path, group_status(&runs, group.len(), skip_reason));
+    case.set_time(total(runs.iter().map(|run| duration(run.wall_seconds))));
+    case
 }
 
-fn check_case(out: &mut String, gate: &GateRecord, check: &GateCheck) {
-    let _ = writeln!(
-        out,
-        "    <testcase classname=\"gate {}\" name=\"{}\" file=\"{}\" time=\"0.000\">",
-        xml(&gate.name),
-        xml(&check.name),
-        xml(&gate.policy)
-    );
-    if check.verdict != Verdict::Pass {
-        let message = format!("{}: {}", finding::word(check.verdict), check.finding);
-        let replay = check.replay.as_ref().map(|replay| format!("\n\nReplay: {replay}")).unwrap_or_default();
-        let text = format!("{}\n{}, line {}{replay}", check.finding, gate.policy, check.line);
-        failure(out, check.verdict, &message, &text);
-    }
-    out.push_str("    </testcase>\n");
-}
-
-fn failure(out: &mut String, verdict: Verdict, message: &str, text: &str) {
-    let element = if verdict == Verdict::Internal { "error" } else { "failure" };
-    let _ = writeln!(
-        out,
-        "      <{element} type=\"{}\" message=\"{}\">{}</{element}>",
-        finding::word(verdict),
-        xml(message),
-        xml(text).replace("&#10;", "\n")
-    );
-}
-
-fn skipped(out: &mut String, message: &str) {
-    let _ = writeln!(out, "      <skipped message=\"{}\"/>", xml(message));
-}
-
-fn case(out: &mut String, suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, why: &str) {
-    let _ = writeln!(
-        out,
-        "    <testcase classname=\"{}\" name=\"seed {seed}\" file=\"{}\" time=\"{}\">",
-        xml(&suite.title),
-        xml(suite.path),
-        time(run.map_or(0.0, |run| run.wall_seconds))
-    );
-    match run {
-        Some(run) => result(out, run),
-        None => skipped(out, &format!("not run: {why}")),
-    }
-    out.push_str("    </testcase>\n");
-}
-
-/// What a case of one run holds.
-fn result(out: &mut String, run: &RunRecord) {
-    out.push_str("      <properties>\n");
-    let mut property = |name: &str, value: &str| {
-        let _ = writeln!(out, "        <property name=\"{name}\" value=\"{}\"/>", xml(value));
+fn group_status(runs: &[&RunRecord], planned: usize, skip_reason: &str) -> TestCaseStatus {
+    let missing = planned - runs.len();
+    let not_run = (missing > 0).then(|| format!("{missing} of {planned} seeds were not run: {skip_reason}"));
+    let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| run.verdict != Verdict::Pass).collect();
+    let Some(worst) = failed.iter().max_by_key(|run| run.verdict) else {
+        return not_run.as_deref().map_or_else(TestCaseStatus::success, skipped);
     };
-    property("verdict", finding::word(run.verdict));
-    property("trace_hash", &run.trace_hash);
-    property("replay", &run.replay);
-    property("virtual_seconds", &time(run.virtual_seconds));
-    if let Some(sabotage) = &run.sabotage {
-        property("sabotage", sabotage);
+    let mut text = String::new();
+    for (index, run) in failed.iter().enumerate() {
+        let _ = write!(text, "{}seed {}: ", if index > 0 { "\n\n" } else { "" }, run.seed);
+        match index < GROUP_DETAILS_MAX {
+            true => text.push_str(&details(run)),
+            false => drop(write!(text, "{}\n{}: {}", finding::headline(run), run.replay_label(), run.replay)),
+        }
     }
-    out.push_str("      </properties>\n");
-    if run.verdict != Verdict::Pass {
-        let message = format!("{}: {}", finding::word(run.verdict), finding::headline(run));
-        failure(out, run.verdict, &message, &details(run));
-    }
+    text.extend(not_run.map(|not_run| format!("\n\n{not_run}")));
+    failure(worst.verdict, &format!("{} of {planned} seeds; {}", failed.len(), finding::headline(worst)), &text)
 }
 
-/// The body of a failure: the reasons, each invariant that did not hold with its witness, and how to see it again.
+fn seed_case(suite: &Suite<'_>, Seed { seed, run }: Seed<'_>, skip_reason: &str) -> TestCase {
+    let status = match run {
+        Some(run) if run.verdict == Verdict::Pass => TestCaseStatus::success(),
+        Some(run) => failure(run.verdict, &finding::headline(run), &details(run)),
+        None => skipped(&format!("not run: {skip_reason}")),
+    };
+    let mut case = test_case(&suite.title, &format!("seed {seed}"), suite.path, status);
+    if let Some(run) = run {
+        let property = |name: &str, value: &str| Property::new(name, attribute(value));
+        case.set_time(duration(run.wall_seconds));
+        case.add_properties([
+            property("verdict", run.verdict.word()),
+            property("trace_hash", &run.trace_hash),
+            property("replay", &run.replay),
+            property("virtual_seconds", &format!("{:.3}", duration(run.virtual_seconds).as_secs_f64())),
+        ]);
+        case.add_properties(run.sabotage.as_ref().map(|bug| property("sabotage", bug)));
+    }
+    case
+}
+
+/// The body of a failure: the reasons, each invariant that did not hold with its witness, and the replay command.
 fn details(run: &RunRecord) -> String {
     let mut out = finding::reasons(run).join("\n");
-    for invariant in finding::by_urgency(&run.invariants) {
+    for invariant in finding::by_severity(&run.invariants) {
         if matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
             continue;
         }
@@ -223,61 +169,49 @@ fn details(run: &RunRecord) -> String {
     out
 }
 
-/// What a suite says of its cases.
-#[derive(Default)]
-struct Totals {
-    tests: usize,
-    failures: usize,
-    errors: usize,
-    skipped: usize,
-    wall: f64,
+fn test_suite(title: &str, cases: impl Iterator<Item = TestCase>) -> TestSuite {
+    let mut suite = TestSuite::new(attribute(title));
+    suite.add_test_cases(cases);
+    suite.set_time(total(suite.test_cases.iter().filter_map(|case| case.time)));
+    suite
 }
 
-impl Totals {
-    fn of_groups(groups: &[Vec<Seed<'_>>]) -> Self {
-        let mut totals = Self::default();
-        for group in groups {
-            let made = || group.iter().filter_map(|one| one.run);
-            let worst = made().map(|run| run.verdict).max().unwrap_or(Verdict::Pass);
-            totals.count(worst);
-            totals.skipped += usize::from(worst == Verdict::Pass && made().count() < group.len());
-            totals.wall += made().map(|run| run.wall_seconds).filter(|s| s.is_finite()).sum::<f64>();
-        }
-        totals
-    }
-
-    fn of_checks(checks: &[GateCheck]) -> Self {
-        let mut totals = Self::default();
-        checks.iter().for_each(|check| totals.count(check.verdict));
-        totals
-    }
-
-    fn count(&mut self, worst: Verdict) {
-        self.tests += 1;
-        match worst {
-            Verdict::Pass => {}
-            Verdict::Internal => self.errors += 1,
-            _ => self.failures += 1,
-        }
-    }
-
-    fn add(&mut self, other: Self) {
-        self.tests += other.tests;
-        self.failures += other.failures;
-        self.errors += other.errors;
-        self.skipped += other.skipped;
-        self.wall += other.wall;
-    }
+fn test_case(suite_title: &str, name: &str, file: &str, status: TestCaseStatus) -> TestCase {
+    let mut case = TestCase::new(attribute(name), status);
+    case.set_classname(attribute(suite_title)).set_time(Duration::ZERO);
+    case.extra.insert("file".into(), attribute(file));
+    case
 }
 
-impl fmt::Display for Totals {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { tests, failures, errors, skipped, wall } = self;
-        write!(f, "tests=\"{tests}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" ")?;
-        write!(f, "time=\"{}\"", time(*wall))
-    }
+fn failure(verdict: Verdict, summary: &str, details: &str) -> TestCaseStatus {
+    let kind = if verdict == Verdict::Internal { NonSuccessKind::Error } else { NonSuccessKind::Failure };
+    let word = verdict.word();
+    let mut status = TestCaseStatus::non_success(kind);
+    status.set_type(word).set_message(attribute(&format!("{word}: {summary}"))).set_description(content(details));
+    status
 }
 
-fn time(seconds: f64) -> String {
-    format!("{:.3}", if seconds.is_finite() { seconds.max(0.0) } else { 0.0 })
+fn skipped(message: &str) -> TestCaseStatus {
+    let mut status = TestCaseStatus::skipped();
+    status.set_message(attribute(message));
+    status
+}
+
+/// Prepares untrusted text for an element. Control characters are made visible, because quick-junit would drop them.
+fn content(text: &str) -> String {
+    show_controls(text).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}").replace('\t', TAB_PLACEHOLDER)
+}
+
+/// Prepares untrusted text for an attribute value.
+fn attribute(text: &str) -> XmlString {
+    content(text).replace('\n', LINE_FEED_PLACEHOLDER).into()
+}
+
+/// Converts seconds. A negative, non-finite or overflowing value counts as zero.
+fn duration(seconds: f64) -> Duration {
+    Duration::try_from_secs_f64(seconds).unwrap_or_default()
+}
+
+fn total(times: impl Iterator<Item = Duration>) -> Duration {
+    times.fold(Duration::ZERO, Duration::saturating_add)
 }

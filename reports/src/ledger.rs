@@ -76,13 +76,13 @@ pub struct MessageFate {
     pub detail: String,
 }
 
-/// One scenario, one seed.
+/// The result of running one scenario with one seed.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "RunRecord")]
 pub struct RunFile<'a> {
     #[serde(flatten)]
     record: &'a RunRecord,
-    /// Only runs of an application have it.
+    /// Present only for runs of an application.
     #[serde(skip_serializing_if = "Option::is_none")]
     ledger: Option<&'a MessageLedger>,
 }

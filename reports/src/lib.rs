@@ -1,8 +1,7 @@
 //! The record of a Ferret run and its renderings: HTML, JUnit, Markdown, JSON.
 //!
-//! This crate runs nothing and judges nothing: it takes [`RunRecord`]s and makes them readable. Everything that comes
-//! from outside (names, scenario text, explanations) passes through `escape` on its way into a document, and every
-//! rendering is a pure function of its records, so equal runs give equal files.
+//! This crate does not run or check anything; it only renders [`RunRecord`]s. All untrusted text (names, scenario
+//! source, explanations) is escaped. Rendering is a pure function of the records, so equal records give equal files.
 
 mod annotations;
 mod availability;
@@ -47,12 +46,12 @@ pub use store::*;
 pub use sweep::*;
 pub use warning::ScenarioWarning;
 
-/// The JSON schema of [`SweepRecord`], which is what `sweep.json` holds.
+/// The JSON schema of `sweep.json` ([`SweepRecord`]).
 pub fn sweep_schema() -> serde_json::Value {
     schemars::schema_for!(SweepRecord).to_value()
 }
 
-/// The JSON schema of [`GateRecord`], which is what `gate.json` holds.
+/// The JSON schema of `gate.json` ([`GateRecord`]).
 pub fn gate_schema() -> serde_json::Value {
     schemars::schema_for!(GateRecord).to_value()
 }

@@ -10,95 +10,96 @@ use crate::{
     title::Titles,
 };
 
-/// No summary is longer than this: the step summaries of CI systems refuse more than 1 MiB.
+/// The size limit of a summary. CI systems reject step summaries above 1 MiB.
 pub const MARKDOWN_BYTES_MAX: usize = 1_000_000;
 
-/// What the table may take, so that failures keep room for their details.
+/// The size limit of the run table, which leaves space for the details of failures.
 const TABLE_BYTES_MAX: usize = 400_000;
 
-/// Room that is kept for the notes about what was left out.
+/// Space reserved for the notes about omitted content.
 const NOTES_BYTES: usize = 1_000;
 
 /// The limit for the list of warnings.
 const WARNINGS_BYTES_MAX: usize = 50_000;
 
-/// One cell or sentence.
+/// The length limit of one text in a run's row or details.
 const TEXT_CHARACTERS_MAX: usize = 2_000;
 
-/// The most rows of a table of a gate …
+/// The row limit of the gate tables and of the table of skipped runs.
 const ROWS_MAX: usize = 50;
-/// … and characters of its cells, so that it leaves room for the runs.
+/// The length limit of a cell in the gate tables, which leaves space for the runs.
 const CELL_CHARACTERS_MAX: usize = 300;
 
-/// The most events of one witness.
+/// The maximum number of events shown per witness.
 const WITNESS_EVENTS_MAX: usize = 40;
 
-/// Renders runs as Markdown: the sweep's `verdict`, a table of all, what was not run, then the details of those that
-/// did not pass, failures before passes.
+/// Renders runs as Markdown: the sweep's `verdict`, a table of runs with failures first, the skipped runs, the
+/// warnings, and the details of each failure.
 ///
-/// The result is at most [`MARKDOWN_BYTES_MAX`] bytes whatever the input; what had to go is counted in a note.
+/// The result never exceeds [`MARKDOWN_BYTES_MAX`] bytes. Notes give the number of omitted items.
 pub fn render_markdown(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
     render(runs, unmade, verdict, String::new())
 }
 
-/// The same, with the verdict of a gate, its checks and what moved since the baseline in front.
+/// Renders runs like [`render_markdown`], preceded by a gate's verdict, its checks and the changes from the baseline.
 pub fn render_gate_markdown(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, gate: &GateRecord) -> String {
-    render(runs, unmade, verdict, verdict_of_gate(gate))
+    render(runs, unmade, verdict, gate_summary(gate))
 }
 
-fn verdict_of_gate(gate: &GateRecord) -> String {
+fn gate_summary(gate: &GateRecord) -> String {
     let passed = gate.checks.iter().filter(|check| check.verdict == Verdict::Pass).count();
     let mut out = format!(
         "## {} Gate {}: {} ({passed} of {} checks)\n\n",
         symbol(gate.verdict),
         cell(&gate.name),
-        finding::word(gate.verdict),
+        gate.verdict.word(),
         gate.checks.len()
     );
     out.push_str("| | Check | Verdict | Finding |\n|---|---|---|---|\n");
     for check in gate.checks.iter().take(ROWS_MAX) {
         let replay = check.replay.as_ref().map(|replay| format!(" {}", code(replay))).unwrap_or_default();
-        let (name, word) = (cell(&check.name), finding::word(check.verdict));
+        let (name, word) = (cell(&check.name), check.verdict.word());
         let _ = writeln!(out, "| {} | {name} | {word} | {}{replay} |", symbol(check.verdict), cell(&check.finding));
     }
-    left_out(&mut out, gate.checks.len(), "checks", "gate.json");
+    note_omitted(&mut out, gate.checks.len(), "checks", "gate.json");
     if !gate.moves.is_empty() {
         out.push_str(
-            "\n| | Scenario | Metric | Was | Now | Change | Sure | Seeds |\n|---|---|---|--:|--:|--:|--:|--:|\n",
+            "\n| | Scenario | Metric | Baseline | Now | Change | Confidence | Seeds |\n\
+             |---|---|---|--:|--:|--:|--:|--:|\n",
         );
     }
-    for one in gate.moves.iter().take(ROWS_MAX) {
-        let change = one.change_percent.map_or("new".to_owned(), |change| format!("{change:+.1} %"));
+    for entry in gate.moves.iter().take(ROWS_MAX) {
+        let change = entry.change_percent.map_or("new".to_owned(), |change| format!("{change:+.1} %"));
         let _ = writeln!(
             out,
             "| {} | {} | {} | {} | {} | {change} | {:.1} % | {} → {} |",
-            if one.regression { "❌" } else { "" },
-            cell(&one.scenario),
-            cell(&one.metric),
-            cell(&one.was_text),
-            cell(&one.now_text),
-            (one.sure_percent * 10.0).floor() / 10.0,
-            one.baseline_seeds,
-            one.seeds
+            if entry.regression { "❌" } else { "" },
+            cell(&entry.scenario),
+            cell(&entry.metric),
+            cell(&entry.was_text),
+            cell(&entry.now_text),
+            (entry.sure_percent * 10.0).floor() / 10.0,
+            entry.baseline_seeds,
+            entry.seeds
         );
     }
-    left_out(&mut out, gate.moves.len(), "moves", "gate.json");
+    note_omitted(&mut out, gate.moves.len(), "changes", "gate.json");
     out.push('\n');
     out
 }
 
-fn left_out(out: &mut String, rows: usize, what: &str, file: &str) {
+fn note_omitted(out: &mut String, rows: usize, what: &str, file: &str) {
     if let Some(more) = rows.checked_sub(ROWS_MAX).filter(|more| *more > 0) {
         let _ = write!(out, "\n_{} more {what} are not shown here; {file} has them._\n", count(more as u64));
     }
 }
 
-/// What was planned and not run, by scenario.
+/// Lists the skipped seeds by scenario.
 fn not_run(unmade: &Unmade, titles: &Titles<'_>) -> String {
     let mut scenarios: Vec<(&str, &str, BTreeSet<u64>)> = Vec::new();
     for run in &unmade.runs {
-        match scenarios.iter_mut().find(|one| (one.0, one.1) == (run.scenario.as_str(), run.path.as_str())) {
-            Some(one) => drop(one.2.insert(run.seed)),
+        match scenarios.iter_mut().find(|entry| (entry.0, entry.1) == (run.scenario.as_str(), run.path.as_str())) {
+            Some(entry) => drop(entry.2.insert(run.seed)),
             None => scenarios.push((&run.scenario, &run.path, BTreeSet::from([run.seed]))),
         }
     }
@@ -108,16 +109,16 @@ fn not_run(unmade: &Unmade, titles: &Titles<'_>) -> String {
             1 => "1 run".to_owned(),
             many => format!("{} runs", count(many)),
         };
-        let _ = write!(out, "\n### ⚠️ {runs} not made: {}\n\n| Scenario | Seeds |\n|---|---|\n", cell(&unmade.why));
+        let _ = write!(out, "\n### ⚠️ {runs} skipped: {}\n\n| Scenario | Seeds |\n|---|---|\n", cell(&unmade.why));
     }
     for (name, path, seeds) in scenarios.iter().take(ROWS_MAX) {
         let _ = writeln!(out, "| {} | {} |", cell(&titles.of(name, path)), cell(&ranges(seeds)));
     }
-    left_out(&mut out, scenarios.len(), "scenarios", "junit.xml");
+    note_omitted(&mut out, scenarios.len(), "scenarios", "junit.xml");
     out
 }
 
-/// Each warning once for each scenario.
+/// Lists each warning once per scenario.
 fn warnings(runs: &[RunRecord], titles: &Titles<'_>) -> String {
     let warnings = ScenarioWarning::all(runs);
     if warnings.is_empty() {
@@ -128,14 +129,14 @@ fn warnings(runs: &[RunRecord], titles: &Titles<'_>) -> String {
         format!("- **{}**, {}: {}\n", cell(&scenario), cell(&warning.title()), text(&warning.result.warning_text()))
     });
     let mut out = "\n### ⚠️ Warnings\n\n".to_owned();
-    let left_out = push_while(&mut out, items, WARNINGS_BYTES_MAX);
-    if left_out > 0 {
-        let _ = write!(out, "\n_{} more warnings are in the HTML report._\n", count(left_out as u64));
+    let omitted = push_while(&mut out, items, WARNINGS_BYTES_MAX);
+    if omitted > 0 {
+        let _ = write!(out, "\n_{} more warnings are in the HTML report._\n", count(omitted as u64));
     }
     out
 }
 
-/// `1, 4 to 50`.
+/// Formats seeds as ranges: `1, 4 to 50`.
 fn ranges(seeds: &BTreeSet<u64>) -> String {
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for seed in seeds {
@@ -144,15 +145,15 @@ fn ranges(seeds: &BTreeSet<u64>) -> String {
             _ => ranges.push((*seed, *seed)),
         }
     }
-    let told = ranges.iter().map(|(from, to)| if from == to { from.to_string() } else { format!("{from} to {to}") });
-    told.collect::<Vec<_>>().join(", ")
+    let labels = ranges.iter().map(|(from, to)| if from == to { from.to_string() } else { format!("{from} to {to}") });
+    labels.collect::<Vec<_>>().join(", ")
 }
 
-fn render(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, lead: String) -> String {
+fn render(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, prefix: String) -> String {
     let titles = Titles::new(runs, unmade);
-    let mut out = lead;
+    let mut out = prefix;
     let all: Vec<&RunRecord> = runs.iter().collect();
-    // Of nothing, nothing is known.
+    // A sweep without runs must not get the symbol of a pass.
     let shown = if runs.is_empty() { verdict.max(Verdict::Vacuous) } else { verdict };
     let _ = write!(out, "## {} {}\n\n", symbol(shown), markdown(&finding::overall(&all, unmade, verdict)));
     let (failed, passed): (Vec<&RunRecord>, Vec<&RunRecord>) =
@@ -163,19 +164,19 @@ fn render(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, lead: String) -
         out.push_str("|---|---|--:|---|--:|--:|--:|---|\n");
     }
     let rows = failed.iter().chain(&passed).map(|run| row(run, &titles));
-    let left_out = push_while(&mut out, rows, TABLE_BYTES_MAX);
-    if left_out > 0 {
-        let _ = write!(out, "\n_{} more runs are not shown here: the table is full._\n", count(left_out as u64));
+    let omitted = push_while(&mut out, rows, TABLE_BYTES_MAX);
+    if omitted > 0 {
+        let _ = write!(out, "\n_{} more runs are not shown here: the table is full._\n", count(omitted as u64));
     }
     out.push_str(&not_run(unmade, &titles));
     out.push_str(&warnings(runs, &titles));
-    let left_out =
+    let omitted =
         push_while(&mut out, failed.iter().map(|run| details(run, &titles)), MARKDOWN_BYTES_MAX - NOTES_BYTES);
-    if left_out > 0 {
+    if omitted > 0 {
         let _ = write!(
             out,
             "\n_The details of {} more failed runs are not shown here: the summary is full. The HTML report has them._\n",
-            count(left_out as u64)
+            count(omitted as u64)
         );
     }
     out
@@ -183,15 +184,15 @@ fn render(runs: &[RunRecord], unmade: &Unmade, verdict: Verdict, lead: String) -
 
 /// Appends parts as long as `out` stays within `limit`; returns how many were left out.
 fn push_while(out: &mut String, parts: impl Iterator<Item = String>, limit: usize) -> usize {
-    let mut left_out = 0;
+    let mut omitted = 0;
     for part in parts {
-        if left_out == 0 && out.len() + part.len() <= limit {
+        if omitted == 0 && out.len() + part.len() <= limit {
             out.push_str(&part);
         } else {
-            left_out += 1;
+            omitted += 1;
         }
     }
-    left_out
+    omitted
 }
 
 fn row(run: &RunRecord, titles: &Titles<'_>) -> String {
@@ -205,7 +206,7 @@ fn row(run: &RunRecord, titles: &Titles<'_>) -> String {
         symbol(run.verdict),
         text(&name),
         run.seed,
-        finding::word(run.verdict),
+        run.verdict.word(),
         text(&finding::headline(run)),
         count(run.messages.published),
         seconds(run.virtual_seconds),
@@ -227,7 +228,7 @@ fn details(run: &RunRecord, titles: &Titles<'_>) -> String {
     }
     let _ =
         write!(out, "\n{}:\n\n{}", run.replay_label(), markdown_code_block(&clip(&run.replay, TEXT_CHARACTERS_MAX)));
-    for invariant in finding::by_urgency(&run.invariants).into_iter().take(30) {
+    for invariant in finding::by_severity(&run.invariants).into_iter().take(30) {
         if matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous) {
             continue;
         }

@@ -1,6 +1,6 @@
-//! Numbers as people read them.
+//! Formatting of counts, sizes and times for display.
 
-/// 1234567 → `1,234,567`.
+/// Formats a number with thousands separators: `1,234,567`.
 pub fn count(n: u64) -> String {
     let digits = n.to_string();
     let mut out = String::with_capacity(digits.len() + digits.len() / 3);
@@ -14,7 +14,7 @@ pub fn count(n: u64) -> String {
 }
 
 /// `1 fault`, `3 faults`, `no faults`. The plural is the singular with an `s`.
-pub(crate) fn some(n: usize, singular: &str) -> String {
+pub(crate) fn plural(n: usize, singular: &str) -> String {
     match n {
         0 => format!("no {singular}s"),
         1 => format!("1 {singular}"),
@@ -32,7 +32,7 @@ pub fn size(bytes: u64) -> String {
     }
 }
 
-/// A length of time with three significant digits: `312 ms`, `6.21 s`, `85.0 µs`.
+/// Formats a duration with three significant digits: `312 ms`, `6.21 s`, `85.0 µs`.
 pub fn duration(ns: u64) -> String {
     let value = ns as f64;
     match ns {
@@ -55,7 +55,7 @@ pub(crate) fn instant_short(ns: u64) -> String {
     format!("{} s", text.trim_end_matches('0').trim_end_matches('.'))
 }
 
-/// Seconds that came as a float, which may be anything.
+/// Formats seconds. A negative or non-finite value becomes `unknown`.
 pub(crate) fn seconds(s: f64) -> String {
     match s {
         s if !s.is_finite() || s < 0.0 => "unknown".to_owned(),
@@ -64,7 +64,7 @@ pub(crate) fn seconds(s: f64) -> String {
     }
 }
 
-/// The number of simulated seconds per second of waiting, if that makes sense.
+/// The ratio of simulated time to wall time; `None` unless it is finite and positive.
 pub(crate) fn speed(virtual_seconds: f64, wall_seconds: f64) -> Option<String> {
     let ratio = virtual_seconds / wall_seconds;
     (ratio.is_finite() && ratio > 0.0)
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_carry_three_digits_and_change_their_unit_at_its_edge() {
+    fn durations_have_three_digits_and_switch_units_at_the_boundary() {
         let cases = [0, 17, 1_000, 85_000, 999_499, 999_500, 312_000_000, 999_499_999, 999_500_000, 6_214_000_000];
         assert_eq!(
             cases.map(duration),
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_seconds_are_unknown() {
+    fn invalid_seconds_are_unknown() {
         assert_eq!(seconds(f64::NAN), "unknown");
         assert_eq!(speed(60.0, 0.0), None);
         assert_eq!(speed(60.0, 2.0).as_deref(), Some("30×"));

@@ -1,37 +1,37 @@
-//! What one scenario with one seed left behind: everything a report shows and a gate decides on.
+//! The result of one run, as stored in `run.json`. Reports and gates read it.
 //!
-//! Times are virtual nanoseconds since the beginning of the load, as in the scenario, unless a name says otherwise.
-//! What was before has time 0.
+//! Unless a name says otherwise, times are virtual nanoseconds since the start of the load, as in the scenario. Earlier
+//! events have time 0.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The version of [`RunRecord`]'s shape, raised when a field changes its meaning or goes away.
+/// The format version of [`RunRecord`]. It increases when a field changes its meaning or is removed.
 pub const RECORD_VERSION: u32 = 1;
 
-/// One scenario, one seed.
+/// The result of running one scenario with one seed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RunRecord {
     /// [`RECORD_VERSION`].
     pub version: u32,
     pub scenario: ScenarioInfo,
     pub seed: u64,
-    /// The planted bug that was switched on, if any.
+    /// The planted bug that was enabled, if any.
     pub sabotage: Option<String>,
-    /// The client that the command line asked for in place of the scenario's own, if any.
+    /// The client that overrides the scenario's client, if the command line set one.
     #[serde(default)]
     pub client: Option<String>,
-    /// The broker that was tested, with its version, in a run on real processes. `None`: a simulation, of Warren.
+    /// The name and version of the broker in a live run. `None` in a simulation, which always tests Warren.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub broker: Option<String>,
-    /// Rolling hash over every event of the simulation, 16 hexadecimal digits. Equal hashes: the same run.
+    /// A rolling hash of all simulation events, as 16 hexadecimal digits. Equal hashes mean identical runs.
     pub trace_hash: String,
-    /// Events that went into the hash.
+    /// The number of hashed events.
     pub trace_events: u64,
-    /// The one-line command that runs this again.
+    /// The command that repeats this run.
     pub replay: String,
     pub verdict: Verdict,
-    /// Why the verdict is what it is, one sentence per reason; empty for a plain pass.
+    /// The reasons for the verdict, one sentence each. Empty for an ordinary pass.
     pub reasons: Vec<String>,
     #[serde(serialize_with = "crate::warning::serialize_marked")]
     pub invariants: Vec<InvariantResult>,
@@ -46,46 +46,46 @@ pub struct RunRecord {
     pub wall_seconds: f64,
     pub timeline: Timeline,
     pub latency: Latency,
-    /// How large the cluster grew; `None` in records of earlier versions.
+    /// Peak resource usage; `None` in records of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub growth: Option<Growth>,
 }
 
-/// The most that nodes and queues held at any time.
+/// The peak resource usage of nodes and queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Growth {
-    /// The most bytes on a node's disk: its log, with its snapshots.
+    /// The peak disk usage of any node, for its log and snapshots.
     pub disk_max_bytes: u64,
-    /// The node.
+    /// The node with the peak disk usage.
     pub disk_max_node: String,
-    /// The most bytes of messages in a node's memory; `None` in records of earlier versions.
+    /// The peak size of the messages in any node's memory; `None` in records of earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory_max_bytes: Option<u64>,
-    /// The node.
+    /// The node with the peak memory usage.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub memory_max_node: String,
-    /// The most messages in a queue, those with consumers among them.
+    /// The peak number of messages in any queue, including unacked messages.
     pub queue_depth_max: u64,
-    /// The queue; empty if none held any.
+    /// The queue with the peak depth. Empty if all queues stayed empty.
     pub queue_depth_max_queue: String,
 }
 
-/// What stands among the invariants where a broker failed an assertion of its own.
+/// The invariant name under which a failed assertion in the broker is reported.
 pub const PANIC: &str = "panic";
 
 impl RunRecord {
-    /// What was violated, whether the scenario expects it or not; see [`violated`].
+    /// The violated invariants, including expected violations. See [`violated`] for the order.
     pub fn violated(&self) -> impl Iterator<Item = &InvariantResult> {
         violated(&self.invariants)
     }
 
-    /// What the command in `replay` does: real processes do not do the same again.
+    /// The label of the `replay` command. A live run is not deterministic, so it can be repeated but not replayed.
     #[must_use]
     pub fn replay_label(&self) -> &'static str {
         if self.broker.is_some() { "Run again" } else { "Replay" }
     }
 
-    /// Whether a broker failed an assertion of its own.
+    /// Whether an assertion failed in the broker.
     pub fn panicked(&self) -> bool {
         self.violated().any(|result| result.name == PANIC)
     }
@@ -102,7 +102,7 @@ pub struct ScenarioInfo {
     pub tags: Vec<String>,
 }
 
-/// How a run ended. The order is that of the exit codes' precedence, the worst last.
+/// The outcome of a run, ordered by severity with the worst last. The worst verdict determines the exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
@@ -110,24 +110,24 @@ pub enum Verdict {
     Pass,
     /// A required "sometimes" was never reached, a fault had no effect, or a required invariant had nothing to check.
     Vacuous,
-    /// Only for many runs together: a metric is worse than in the baseline.
+    /// A metric is worse than in the baseline. Applies to sweeps only.
     Regression,
     /// A threshold was crossed.
     Threshold,
-    /// The run was cut short.
+    /// The run was stopped early.
     Incomplete,
     /// A checker could not decide, or the final drain failed.
     Undecided,
     /// An invariant was violated, or an expected violation was not found.
     Violated,
-    /// The same seed gave two different runs.
+    /// Two runs with the same seed differed.
     NotDeterministic,
-    /// A bug of the harness.
+    /// A bug in the harness.
     Internal,
 }
 
 impl Verdict {
-    /// The worst last.
+    /// All verdicts, the worst last.
     pub const ALL: [Self; 9] = [
         Self::Pass,
         Self::Vacuous,
@@ -140,7 +140,7 @@ impl Verdict {
         Self::Internal,
     ];
 
-    /// Its name for programs, as in JSON.
+    /// The machine-readable name, as used in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::Pass => "pass",
@@ -159,7 +159,7 @@ impl Verdict {
         Self::ALL.into_iter().find(|verdict| verdict.name() == name)
     }
 
-    /// One word or two for people.
+    /// The human-readable label.
     pub fn word(self) -> &'static str {
         match self {
             Self::Pass => "Pass",
@@ -174,7 +174,7 @@ impl Verdict {
         }
     }
 
-    /// The process exit code for a run that ends so.
+    /// The process exit code for this verdict.
     pub fn exit_code(self) -> u8 {
         match self {
             Self::Pass => 0,
@@ -195,18 +195,18 @@ impl Verdict {
 pub struct InvariantResult {
     /// The invariant's name, such as `no-confirmed-loss`.
     pub name: String,
-    /// What it promises, in a sentence without its end; names are for scenarios and gates.
+    /// The guarantee that the invariant checks, as a sentence without a full stop.
     #[serde(default)]
     pub promise: String,
     pub verdict: InvariantVerdict,
-    /// Whether the scenario asks for it.
+    /// Whether the scenario requires the invariant.
     pub required: bool,
-    /// How many things were checked (messages, deliveries, terms, …); 0 only when vacuous.
+    /// The number of items checked (messages, deliveries, terms, …); 0 only when vacuous.
     pub checked: u64,
-    /// What was checked, in plural: "confirmed messages".
+    /// The unit of `checked`, in the plural: "confirmed messages".
     pub unit: String,
-    /// What the user lost by a violation, in a few words: "3 confirmed messages were lost". `None` in records of
-    /// earlier versions. A result that holds has it only if it is a warning.
+    /// The impact of a violation on the user: "3 confirmed messages were lost". `None` in records of earlier versions.
+    /// A result that holds has it only if it is a warning.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<String>,
     /// The witness of a violation, or the reason for being undecided, in one or two sentences.
@@ -215,8 +215,8 @@ pub struct InvariantResult {
     pub witness: Vec<WitnessEvent>,
 }
 
-/// Promises that replicas make each other. Users feel what comes of it when one is broken, and hear of that first.
-const BETWEEN_REPLICAS: [&str; 7] = [
+/// Invariants of the replication protocol. They are listed after violations that clients can observe.
+const REPLICATION_INVARIANTS: [&str; 7] = [
     "one-leader-per-term",
     "log-matching",
     "committed-stays",
@@ -226,25 +226,25 @@ const BETWEEN_REPLICAS: [&str; 7] = [
     "durability",
 ];
 
-/// What was violated: first what the scenario asks for and what users feel, then the first to come about, since later
-/// ones are often what came of it.
+/// The violated invariants: required before optional, client-visible before internal, and then in time order, because
+/// later violations often follow from earlier ones.
 pub fn violated(invariants: &[InvariantResult]) -> impl Iterator<Item = &InvariantResult> {
     let mut violated: Vec<_> =
         invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
-    let is_internal = |result: &InvariantResult| BETWEEN_REPLICAS.contains(&result.name.as_str());
+    let is_internal = |result: &InvariantResult| REPLICATION_INVARIANTS.contains(&result.name.as_str());
     violated.sort_by_key(|result| (!result.required, is_internal(result), result.broken_ns()));
     violated.into_iter()
 }
 
-/// Whether a reason of a verdict is that this invariant is violated.
+/// Whether `reason` reports a violation of `invariant`.
 pub fn is_reason(reason: &str, invariant: &str) -> bool {
-    let said = format!("{invariant} is violated");
+    let phrase = format!("{invariant} is violated");
     // Records of earlier versions begin with the invariant.
-    reason.starts_with(&format!("{said}: ")) || reason.contains(&format!(" ({said}): "))
+    reason.starts_with(&format!("{phrase}: ")) || reason.contains(&format!(" ({phrase}): "))
 }
 
 impl InvariantResult {
-    /// Why this, violated, decides a verdict: what the user lost, then the invariant and its witness.
+    /// Describes the violation as a reason for a verdict: the impact, the invariant's name and the explanation.
     pub fn reason(&self) -> String {
         let why = self.explanation.as_deref().unwrap_or("no explanation");
         match &self.lost {
@@ -253,13 +253,14 @@ impl InvariantResult {
         }
     }
 
-    /// When the promise was broken, in nanoseconds: at the last of its deeds. The end of time without one.
+    /// The time of the violation, which is that of the last client or node event in the witness. `u64::MAX` if there is
+    /// none.
     pub fn broken_ns(&self) -> u64 {
         self.deeds().map(|event| event.at_ns).max().unwrap_or(u64::MAX)
     }
 
-    /// The events of the witness that are of clients and nodes. Faults may go on for long after the promise was broken,
-    /// and what the run itself tells, such as the end of the drain, comes at the end of every run.
+    /// The client and node events of the witness. Events of faults and run phases are excluded, because they can occur
+    /// long after the violation.
     pub fn deeds(&self) -> impl Iterator<Item = &WitnessEvent> {
         self.witness.iter().filter(|event| event.who != "run" && event.who != "faults")
     }
@@ -271,16 +272,17 @@ pub enum InvariantVerdict {
     Holds,
     Violated,
     Undecided,
-    /// There was nothing to look at.
+    /// There was nothing to check.
     Vacuous,
-    /// Broken only after what no broker can make up for, such as the loss of a majority's synced data. It passes.
+    /// Violated only after damage that no broker can tolerate, such as a majority losing fsynced data. Counts as a
+    /// pass.
     NotRecoverable,
 }
 
 impl InvariantVerdict {
     pub const ALL: [Self; 5] = [Self::Holds, Self::Violated, Self::Undecided, Self::Vacuous, Self::NotRecoverable];
 
-    /// Its name for programs, as in JSON.
+    /// The machine-readable name, as used in JSON.
     pub fn name(self) -> &'static str {
         match self {
             Self::NotRecoverable => "not-recoverable",
@@ -288,7 +290,7 @@ impl InvariantVerdict {
         }
     }
 
-    /// In words.
+    /// The human-readable label.
     pub fn word(self) -> &'static str {
         match self {
             Self::Holds => "holds",
@@ -304,21 +306,21 @@ impl InvariantVerdict {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct WitnessEvent {
     pub at_ns: u64,
-    /// The lane it belongs to: a client's or a node's name.
+    /// The name of the client or node that produced the event.
     pub who: String,
     pub kind: WitnessKind,
     pub what: String,
 }
 
-/// Where an event of a witness belongs in its picture.
+/// The kind of a witness event, which determines its lifeline and symbol in the diagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum WitnessKind {
     Client,
     Node,
-    /// What a node believes of its disk, or finds there.
+    /// A node reports data as durable, or reads its state from disk.
     Disk,
-    /// The node's process is gone from here on.
+    /// The node's process stopped.
     NodeDown,
     NodeUp,
     /// Index into [`RunRecord::faults`].
@@ -328,12 +330,12 @@ pub enum WitnessKind {
     Run,
 }
 
-/// A step of the timeline and what it really did.
+/// A fault from the timeline, with its measured effect.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct FaultRecord {
     /// 1-based position among the timeline's steps.
     pub step: u32,
-    /// 1-based line of the step in the scenario file; 0 if it was asked for while the run went on.
+    /// The 1-based line of the step in the scenario file; 0 if the fault was requested during the run.
     pub line: u32,
     /// The action's name, such as `partition`.
     pub kind: String,
@@ -341,34 +343,34 @@ pub struct FaultRecord {
     pub description: String,
     pub began_ns: Option<u64>,
     pub ended_ns: Option<u64>,
-    /// Nodes it touched.
+    /// The affected nodes.
     pub nodes: Vec<String>,
-    /// What it did, in words: "dropped 1,204 packets".
+    /// A description of the effect: "dropped 1,204 packets".
     pub effect: String,
-    /// Whether it had any effect.
+    /// Whether the fault had any effect.
     pub bit: bool,
-    /// The step says that it may have none.
+    /// Whether the step is allowed to have no effect.
     pub may_miss: bool,
 }
 
 impl FaultRecord {
-    /// The line of the scenario file that asks for it, if one does.
+    /// The line of the step in the scenario file, if the fault comes from the file.
     #[must_use]
     pub fn written_at(&self) -> Option<u32> {
         (self.line > 0).then_some(self.line)
     }
 }
 
-/// A place where the broker may take a rare but legal turn, and how often it did.
+/// The counters of a chaos point: a place where the simulation can make the broker take a rare but valid code path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ChaosRecord {
     /// Such as `raft.message-lost`.
     pub point: String,
-    /// What a turn is there.
+    /// The effect of the point when it fires.
     pub sentence: String,
-    /// How often the broker came by.
+    /// How often the broker reached the point.
     pub asked: u64,
-    /// How often it took the turn.
+    /// How often the point fired.
     pub fired: u64,
 }
 
@@ -382,7 +384,7 @@ pub struct SometimesResult {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ThresholdResult {
     pub name: String,
-    /// As the scenario says it: "< 400ms".
+    /// The limit as written in the scenario: "< 400ms".
     pub limit: String,
     /// "312ms"; `None` when there was nothing to measure.
     pub measured: Option<String>,
@@ -391,7 +393,7 @@ pub struct ThresholdResult {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MessageCounts {
-    /// Attempts handed to a socket.
+    /// Publish attempts written to a socket.
     pub published: u64,
     pub confirmed: u64,
     pub nacked: u64,
@@ -406,7 +408,7 @@ pub struct MessageCounts {
     pub drained: u64,
 }
 
-/// What happened when, for the picture.
+/// The phases, connections, leaders and downtimes that the report's timeline shows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Timeline {
     /// When the run ended.
@@ -418,22 +420,22 @@ pub struct Timeline {
     pub clients: Vec<ClientLane>,
     /// Leadership of each queue (and of the metadata group, "meta"), in order of time.
     pub leaders: Vec<LeaderSpan>,
-    /// Times in which a node's process did not run.
+    /// Intervals in which a node's process was not running.
     pub down: Vec<DownSpan>,
-    /// How long each client of an application stood still at most, the longest first.
+    /// The longest stall of each client of an application, the longest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub standstills: Vec<Standstill>,
 }
 
-/// A client had no connection, or its publishes waited.
+/// A stall: an interval in which a client was disconnected or waited for confirms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Standstill {
     pub client: String,
     pub from_ns: u64,
     pub to_ns: u64,
-    /// Whether it ended before the load did.
+    /// Whether the client resumed before the load ended.
     pub went_on: bool,
-    /// The connection on which it went on, if that was another one.
+    /// The connection on which the client resumed, if it was a different one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub went_on_as: Option<String>,
 }
@@ -450,9 +452,9 @@ pub struct ClientLane {
     pub name: String,
     /// "publisher", "consumer", "getter".
     pub role: String,
-    /// Per connection: from, to, through which node.
+    /// The lifetime and the node of each connection.
     pub connections: Vec<ConnectionSpan>,
-    /// Operations per bucket of [`Latency::bucket_ns`]: what the lane's intensity shows.
+    /// Operation counts per bucket of [`Latency::bucket_ns`].
     pub operations: Vec<OperationBucket>,
 }
 
@@ -463,7 +465,7 @@ pub struct ConnectionSpan {
     pub node: String,
 }
 
-/// Counts of what a client saw within one bucket of time; buckets without any are left out.
+/// A client's operation counts in one time bucket. Empty buckets are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct OperationBucket {
     pub bucket: u32,
@@ -502,14 +504,14 @@ pub struct Latency {
     pub confirm: Option<Quantiles>,
     /// From publish to first delivery, over the whole run; `None` without deliveries.
     pub end_to_end: Option<Quantiles>,
-    /// Longest time in which publishers of one queue waited, for an outcome or for a connection, and none of its
-    /// messages was confirmed.
+    /// The longest interval in which a queue confirmed nothing while its publishers waited for an outcome or a
+    /// connection.
     pub unavailable_max_ns: u64,
     /// The queue of [`Self::unavailable_max_ns`]; `None` in records of earlier versions, which judged all queues as
     /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unavailable_max_queue: Option<String>,
-    /// A queue had no service when the load ended, and faults with it: for how long by then. It might have lasted.
+    /// The duration so far of an outage that was still in progress when the load ended and the faults were healed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unended_ns: Option<u64>,
     /// The queue of [`Self::unended_ns`].
@@ -520,10 +522,10 @@ pub struct Latency {
     /// The queue of [`Self::recovery_max_ns`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery_max_queue: Option<String>,
-    /// That queue had not recovered when the load ended: [`Self::recovery_max_ns`] is how long it was waited for.
+    /// Whether that queue had not recovered when the load ended. If so, [`Self::recovery_max_ns`] is the time waited.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub not_recovered: bool,
-    /// Longest of the recoveries that did come about, if [`Self::not_recovered`].
+    /// The longest finished recovery. Set only if [`Self::not_recovered`] is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovered_max_ns: Option<u64>,
     /// Whether a fault ended during the load and publishers waited then, so that there was a recovery to measure.
@@ -554,7 +556,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_in_json() {
+    fn verdict_names_match_their_json_values() {
         for verdict in Verdict::ALL {
             assert_eq!(serde_json::json!(verdict), verdict.name());
             assert_eq!(Verdict::from_name(verdict.name()), Some(verdict));

@@ -1,36 +1,36 @@
-//! What the pages over a store of runs are made of: less than the records, for there may be thousands.
+//! The input of the `ferret serve` pages. These types hold a subset of each record, because a store can have thousands.
 
 use serde::Deserialize;
 
 use crate::{InvariantVerdict, MessageCounts, Quantiles, Verdict, WitnessEvent, is_reason};
 
-/// One call of `ferret run`, `ferret gate` or `ferret merge`, as its folder tells it.
+/// One invocation of `ferret run`, `ferret gate` or `ferret merge`, read from its output folder.
 #[derive(Clone, Debug)]
 pub struct StoredCall {
-    /// Its folder, below the store's: `20260419-142501-1f3c`, or `demo/found`.
+    /// The folder, relative to the store: `20260419-142501-1f3c` or `demo/found`.
     pub id: String,
-    /// Seconds since 1970, in universal time.
+    /// Unix time, in seconds.
     pub time: u64,
-    /// Whether its report is there.
+    /// Whether `report.html` exists.
     pub page: bool,
     /// At least [`Verdict::Incomplete`] if something is unreadable.
     pub verdict: Verdict,
-    /// What was asked for beyond files and seeds; empty for nothing.
+    /// The command-line options other than files and seeds. May be empty.
     pub request: String,
     /// The gate's policy, if it was a gate.
     pub gate: Option<String>,
     pub runs: Vec<StoredRun>,
-    /// Records that cannot be read, or are not what the call left, and why.
+    /// One error message for each record that is unreadable or does not belong to this invocation.
     pub unreadable: Vec<String>,
 }
 
-/// One run: what `run.json` says, without the pictures.
+/// The summary fields of a `run.json`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct StoredRun {
-    /// Its folder, below the store's. Not from the file.
+    /// The folder, relative to the store. The caller sets it after deserializing.
     #[serde(skip)]
     pub folder: String,
-    /// Whether its report is there. Not from the file, either.
+    /// Whether `report.html` exists. The caller sets it after deserializing.
     #[serde(skip)]
     pub page: bool,
     pub scenario: StoredScenario,
@@ -76,7 +76,7 @@ impl StoredLatency {
 }
 
 impl StoredRun {
-    /// What was violated; the first is what the verdict's first reason speaks of, the others are in no order.
+    /// The names of the violated invariants, starting with the one in the verdict's first reason.
     pub fn violated(&self) -> impl Iterator<Item = &str> {
         let violated = self.invariants.iter().filter(|invariant| invariant.verdict == InvariantVerdict::Violated);
         let mut names: Vec<&str> = violated.map(|invariant| invariant.name.as_str()).collect();
@@ -86,7 +86,7 @@ impl StoredRun {
     }
 }
 
-/// Which calls a list shows; what is empty or `None` lets all through.
+/// A filter for the list of invocations. An empty or `None` field matches everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoreFilter {
     /// Words that must all be part of a name, a tag, a violated invariant or an option.
@@ -117,27 +117,27 @@ fn mentions(call: &StoredCall, word: &str) -> bool {
         })
 }
 
-/// What `ferret diff` finds between two runs.
+/// The result of comparing two runs with `ferret diff`.
 #[derive(Clone, Debug)]
 pub struct Difference {
     /// Whether the scenarios' texts differ.
     pub texts_differ: bool,
     pub parting: Parting,
-    /// Name, then the first run's value and the second's; only what differs.
+    /// The metrics that differ: the name, the first run's value and the second run's value.
     pub moved: Vec<[String; 3]>,
 }
 
-/// Where two runs part.
+/// The point at which the histories of two runs diverge.
 #[derive(Clone, Debug)]
 pub enum Parting {
-    /// They are equal, over so many events.
+    /// The histories are identical.
     Nowhere { events: u64 },
     At {
-        /// The number of the first event that differs, from 1.
+        /// The 1-based number of the first event that differs.
         event: u64,
-        /// What both have just before it.
+        /// The shared events just before the divergence.
         both: Vec<WitnessEvent>,
-        /// What each has from there on; shorter than it might be where a run has ended.
+        /// The next few events of each run. A list is shorter or empty if its run ended.
         then: [Vec<WitnessEvent>; 2],
     },
 }

@@ -1,38 +1,38 @@
-//! What many runs together left behind: which were planned, which were made, and by what program.
+//! The record of a sweep: the planned runs, the executed runs, and the build that ran them.
 //!
-//! It is what `ferret merge` reads: a part of a sweep says of itself which part it is, and of which whole.
+//! `ferret merge` reads it. The record of a slice contains the whole plan and identifies the slice.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Verdict;
 
-/// The version of [`SweepRecord`]'s shape, raised when a field changes its meaning or goes away.
+/// The format version of [`SweepRecord`]. It increases when a field changes its meaning or is removed.
 pub const SWEEP_VERSION: u32 = 1;
 
-/// One call of `ferret run`, `ferret gate` or `ferret merge`.
+/// The result of one invocation of `ferret run`, `ferret gate` or `ferret merge`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct SweepRecord {
     /// [`SWEEP_VERSION`].
     pub version: u32,
-    /// The program: its version, and a hash of its executable file. Equal builds give equal runs.
+    /// The version of Ferret and a hash of its executable. Equal builds give equal runs.
     pub build: String,
-    /// What was asked for beyond the files and the seeds, as options of the command line; empty for nothing.
+    /// The command-line options other than files and seeds. May be empty.
     pub request: String,
     pub scenarios: Vec<SweptScenario>,
-    /// Every run of the whole sweep, in order, whichever part of it this is. Empty if [`Self::open`].
+    /// All planned runs in order, including those of other slices. Empty if [`Self::open`].
     pub plan: Vec<PlannedRun>,
-    /// The seeds had no end (`--seeds 1..`): there is no plan to be complete.
+    /// Whether the seed range is unbounded (`--seeds 1..`). Such a sweep has no plan.
     pub open: bool,
-    /// The part of the plan that this is; `None` for all of it.
+    /// The slice of the plan that this record covers; `None` for the whole plan.
     pub slice: Option<Slice>,
-    /// Why not all of this part was run.
+    /// The reason why the sweep stopped early, if it did.
     pub stopped: Option<Stopped>,
-    /// What was run, in the order of the plan.
+    /// The executed runs, in plan order.
     pub runs: Vec<SweptRun>,
-    /// Over everything found in the runs but wall time and paths, in an order of its own: equal hashes, equal results.
+    /// A hash of all results in canonical order, excluding wall time and paths. Equal hashes mean equal results.
     pub results_hash: String,
-    /// The worst of all.
+    /// The overall verdict, which is the worst one.
     pub verdict: Verdict,
 }
 
@@ -41,7 +41,7 @@ pub struct SweptScenario {
     pub name: String,
     /// As given on the command line.
     pub path: String,
-    /// Of the file's text.
+    /// A hash of the file's contents.
     pub text_hash: String,
 }
 
@@ -52,7 +52,7 @@ pub struct PlannedRun {
     pub seed: u64,
 }
 
-/// Every `of`th run of the plan, from the `part`th on.
+/// A shard of a plan: every `of`th run, starting at run number `part`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Slice {
     /// 1 to `of`.
@@ -61,9 +61,9 @@ pub struct Slice {
 }
 
 impl Slice {
-    /// Whether the run at this 0-based place of the plan is in the slice.
-    pub fn holds(self, place: usize) -> bool {
-        place % self.of as usize == self.part as usize - 1
+    /// Whether the slice contains the run at this 0-based index of the plan.
+    pub fn holds(self, index: usize) -> bool {
+        index % self.of as usize == self.part as usize - 1
     }
 }
 
@@ -73,15 +73,15 @@ impl std::fmt::Display for Slice {
     }
 }
 
-/// Why a sweep ended before its plan did.
+/// The reason why a sweep stopped early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Stopped {
-    /// The time that it was given was over.
+    /// The time budget ran out.
     Budget,
-    /// As many runs had failed as were wanted.
+    /// The failure limit was reached.
     Failures,
-    /// The user wanted it.
+    /// The user interrupted the sweep.
     Interrupt,
 }
 
@@ -90,16 +90,16 @@ pub struct SweptRun {
     /// Index into [`SweepRecord::scenarios`].
     pub scenario: u32,
     pub seed: u64,
-    /// Where its files are, below the folder of the sweep.
+    /// The run's output folder, relative to the sweep's folder.
     pub folder: String,
     pub verdict: Verdict,
     pub trace_hash: String,
 }
 
-/// What was planned and not run, because the sweep ended before.
+/// The planned runs that were skipped because the sweep stopped early.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unmade {
-    /// Why not, in words: `the budget is spent`.
+    /// The reason, for display.
     pub why: String,
     /// In the order of the plan.
     pub runs: Vec<UnmadeRun>,
@@ -119,10 +119,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slices_share_out_every_place_once() {
+    fn each_run_belongs_to_exactly_one_slice() {
         let slices = [1, 2, 3].map(|part| Slice { part, of: 3 });
-        for place in 0..10 {
-            assert_eq!(slices.iter().filter(|slice| slice.holds(place)).count(), 1, "{place}");
+        for index in 0..10 {
+            assert_eq!(slices.iter().filter(|slice| slice.holds(index)).count(), 1, "{index}");
         }
         assert!(slices[0].holds(0) && slices[2].holds(5));
     }

@@ -1,18 +1,18 @@
-//! What a scenario is called where its name stands alone.
+//! Unambiguous display names for scenarios.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{RunRecord, Unmade};
 
-/// Names that more than one file has: these are told apart by their paths.
+/// The scenario names that several files share. Their titles include the path.
 pub(crate) struct Titles<'a>(BTreeSet<&'a str>);
 
 impl<'a> Titles<'a> {
     pub(crate) fn new(runs: &'a [RunRecord], unmade: &'a Unmade) -> Self {
-        let made = runs.iter().map(|run| (run.scenario.name.as_str(), run.scenario.path.as_str()));
+        let executed = runs.iter().map(|run| (run.scenario.name.as_str(), run.scenario.path.as_str()));
         let planned = unmade.runs.iter().map(|run| (run.scenario.as_str(), run.path.as_str()));
         let mut paths: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-        for (name, path) in made.chain(planned) {
+        for (name, path) in executed.chain(planned) {
             paths.entry(name).or_default().insert(path);
         }
         Self(paths.into_iter().filter(|(_, paths)| paths.len() > 1).map(|(name, _)| name).collect())

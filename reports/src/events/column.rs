@@ -1,6 +1,6 @@
-//! One column of numbers as bytes: differences as variable-length integers, which deflate then makes small.
+//! Encodes a column of numbers as varints, optionally as deltas, which compress well.
 
-/// Appends numbers as the differences that the page adds up again.
+/// An encoded column. `decode.js` reads it.
 #[derive(Default)]
 pub(super) struct Column {
     bytes: Vec<u8>,
@@ -9,26 +9,26 @@ pub(super) struct Column {
 }
 
 impl Column {
-    /// The number itself. Small numbers take one byte.
+    /// Appends the value unchanged. Values below 128 take one byte.
     pub(super) fn plain(&mut self, value: u64) {
         self.varint(value);
     }
 
-    /// The difference from the row before.
+    /// Appends the difference from the previous row.
     pub(super) fn delta(&mut self, value: u64) {
         let value = value.cast_signed();
         self.difference(value.wrapping_sub(self.last));
         self.last = value;
     }
 
-    /// The difference from `last`, which becomes this value: for numbers that count on per source.
+    /// Appends the difference from `last` and updates `last`. Used for counters that increase per source.
     pub(super) fn delta_to(&mut self, last: &mut i64, value: u64) {
         let value = value.cast_signed();
         self.difference(value.wrapping_sub(*last));
         *last = value;
     }
 
-    /// Zigzag: small differences of either sign are small numbers.
+    /// Appends in zigzag encoding, which keeps small differences of either sign short.
     fn difference(&mut self, by: i64) {
         self.varint(((by << 1) ^ (by >> 63)).cast_unsigned());
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_that_count_on_take_one_byte_each() {
+    fn consecutive_numbers_take_one_byte_each() {
         let mut column = Column::default();
         for value in 1_000_000..1_000_100 {
             column.delta(value);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn sources_count_apart() {
+    fn deltas_are_computed_per_source() {
         let (mut column, mut one, mut other) = (Column::default(), 0, 0);
         for (i, value) in [100, 7, 101, 8].into_iter().enumerate() {
             column.delta_to(if i % 2 == 0 { &mut one } else { &mut other }, value);

@@ -1,8 +1,8 @@
-//! Everything that happened in a run, as the page draws it: one row per publish, receipt and broker event.
+//! The event log that a run's page draws: one row per publish, receipt and broker event.
 //!
-//! It lives only inside `report.html`: the record stays small, and the full history is in `history.jsonl.gz`. Times are
-//! virtual nanoseconds. Names are indices: a client into the record's client lanes, a node into its nodes, a queue into
-//! [`EventLog::queues`], a group into [`EventLog::groups`], a channel into [`EventLog::channels`].
+//! It is stored only in `report.html`, which keeps `run.json` small. The full history is in `history.jsonl.gz`. Times
+//! are virtual nanoseconds. Clients and nodes are indices into the record's timeline. Queues, groups and channels are
+//! indices into [`EventLog::queues`], [`EventLog::groups`] and [`EventLog::channels`].
 
 mod column;
 mod pack;
@@ -13,7 +13,7 @@ pub(crate) use pack::Packed;
 
 use crate::{Quantiles, Service};
 
-/// The events of one run, each table in order of time.
+/// The events of one run. Each table is in time order.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct EventLog {
     pub queues: Vec<String>,
@@ -23,35 +23,35 @@ pub struct EventLog {
     pub publishes: Vec<Publish>,
     pub receipts: Vec<Receipt>,
     pub replicas: Vec<ReplicaEvent>,
-    /// How long one row of [`EventLog::disks`] and [`EventLog::links`] covers.
+    /// The sampling interval of [`EventLog::disks`] and [`EventLog::links`].
     pub sample_ns: u64,
     pub disks: Vec<DiskSample>,
     pub links: Vec<LinkSample>,
-    /// The final drain found every queue empty: what was not received by then is lost.
+    /// Whether the final drain emptied every queue. If so, a confirmed message that was not received is lost.
     pub drained: bool,
-    /// `None`: all events are here.
+    /// `None` if no events were pruned.
     pub gaps: Option<Gaps>,
 }
 
-/// What a long run has forgotten: events of messages that were received and settled, and of old log entries.
+/// A summary of the pruned part of a long run. Events of settled messages and of old log entries are pruned.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Gaps {
-    /// No event is missing from here on.
+    /// The log is complete from this time on.
     pub until_ns: u64,
     pub events: u64,
-    /// What publishers met in the whole run.
+    /// Availability over the whole run, including the pruned part.
     pub service: Service,
-    /// Why nothing could be forgotten for a while, if so.
+    /// The reason why pruning was suspended, if it was.
     pub objection: Option<String>,
-    /// For each bucket of the record's latency: how long deliveries took, and the most messages that each group had.
-    /// A group's last figure stands for all later buckets.
+    /// Delivery latency for each latency bucket of the record. `depths` has each group's peak message count per bucket;
+    /// its last value applies to all later buckets.
     pub deliveries: Vec<Option<Quantiles>>,
     pub depths: BTreeMap<u32, Vec<u64>>,
-    /// By their rows, publishes of which a later attempt was received and is forgotten: that attempt.
+    /// Maps the row of a publish to the attempt number of a retry that was received and then pruned.
     pub retried: BTreeMap<u32, u32>,
 }
 
-/// One life of a client's AMQP channel.
+/// An AMQP channel of a client. A reopened channel is a new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Channel {
     pub client: u32,
@@ -67,9 +67,9 @@ pub struct Publish {
     pub queue: u32,
     pub sequence: u64,
     pub attempt: u32,
-    /// What its publisher was told, and when.
+    /// The outcome that the publisher observed, and its time.
     pub outcome: Option<(Outcome, u64)>,
-    /// The number that the queue gave it; 0 when nothing tells.
+    /// The message number that the queue assigned, or 0 if unknown.
     pub number: u64,
 }
 
@@ -87,10 +87,10 @@ pub struct Receipt {
     pub at_ns: u64,
     pub channel: u32,
     pub queue: u32,
-    /// Index into [`EventLog::publishes`]; `None` if nobody published it.
+    /// Index into [`EventLog::publishes`]; `None` if no publish matches.
     pub publish: Option<u32>,
     pub redelivered: bool,
-    /// The answer to a get, not a delivery.
+    /// Whether the message came from `basic.get` instead of `basic.deliver`.
     pub got: bool,
     pub tag: u64,
     pub settled: Option<(Settled, u64)>,
@@ -99,32 +99,32 @@ pub struct Receipt {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Settled {
     Acked = 1,
-    /// Rejected or nacked, to be delivered again.
+    /// Rejected or nacked with requeue.
     GivenBack = 2,
-    /// Rejected or nacked for good.
+    /// Rejected or nacked without requeue.
     Refused = 3,
 }
 
-/// Something that a broker node told of itself.
+/// An internal event that a broker node reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaEvent {
     pub at_ns: u64,
     pub node: u32,
     pub group: u32,
     pub kind: ReplicaKind,
-    /// The log index or the message's number that it speaks of; 0 if of none.
+    /// The log index or message number that the event refers to, or 0 if there is none.
     pub what: u64,
-    /// The term; for messages the owning node's index, or how many of those numbered so far are forgotten.
+    /// The term. For message events, the index of the owning node or the number of messages pruned so far.
     pub more: u64,
 }
 
-/// The page knows these by number.
+/// The kind of a [`ReplicaEvent`]. The page's script depends on the numeric values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplicaKind {
     Appended = 0,
-    /// The log is durable up to `what`, as the node believes.
+    /// The node considers its log durable up to `what`.
     Persisted = 1,
-    /// Promised to the leader up to `what`.
+    /// The node acknowledged entries up to `what` to the leader.
     Acknowledged = 2,
     Committed = 3,
     Applied = 4,
@@ -139,24 +139,24 @@ pub enum ReplicaKind {
     SteppedDown = 11,
     EnteredTerm = 12,
     VoteGranted = 13,
-    /// After a start the log reaches to `what`.
+    /// After a restart, the last log index is `what`.
     Recovered = 14,
     SnapshotInstalled = 15,
     Compacted = 16,
-    /// What the disk had synced is gone.
+    /// The disk lost data that had been fsynced.
     SyncedDataLost = 17,
     /// Term and commit index are durable.
     HardStatePersisted = 18,
 }
 
-/// What a node's disk did within one sample, and how large the node was at its end.
+/// A node's disk activity in one sampling interval, and its disk and memory usage at the end of the interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSample {
-    /// Counted from the start of the run, in samples.
+    /// The index of the interval, counted from the start of the run.
     pub sample: u64,
     pub node: u32,
     pub syncs: u64,
-    /// Operations that a stall holds at the sample's end.
+    /// Operations blocked by a disk stall at the end of the interval.
     pub held: u64,
     /// Syncs that were slowed down or failed.
     pub slowed: u64,
@@ -167,7 +167,7 @@ pub struct DiskSample {
     pub memory: u64,
 }
 
-/// What one direction of a link did within one sample; samples without any packet are left out.
+/// The traffic on one direction of a link in one sampling interval. Intervals without packets are omitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkSample {
     pub sample: u64,
@@ -175,7 +175,7 @@ pub struct LinkSample {
     pub from: u32,
     pub to: u32,
     pub sent: u64,
-    /// Cut, lost or without room.
+    /// Packets dropped by a partition, by packet loss or by a full buffer.
     pub dropped: u64,
     /// Delayed or held back by a fault.
     pub delayed: u64,
@@ -186,7 +186,7 @@ impl LinkSample {
 }
 
 impl EventLog {
-    /// Whether the publish was confirmed and nobody received it.
+    /// Whether the publish was confirmed and never received.
     pub(crate) fn is_lost(&self, publish: usize, received: &[bool]) -> bool {
         matches!(self.publishes[publish].outcome, Some((Outcome::Confirmed, _))) && !received[publish]
     }

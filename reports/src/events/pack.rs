@@ -1,18 +1,19 @@
-//! The events as the page carries them: typed columns, deflated, in base64. The layout is a list in the page's JSON.
+//! Packs events for embedding in a page: encoded columns, deflated, in base64. A JSON layout describes the columns.
 //!
-//! The page's `decode.js` is the other half. A column's `code` says how to read it: `plain`, `delta` (to the row
-//! before), or `source` (to the row before of the same source, which is the first column of its table).
+//! `decode.js` unpacks them. A column's `code` names its encoding: `plain`, `delta` (from the previous row), or
+//! `source` (delta from the previous row that has the same value in the table's first column).
 
 use std::{collections::BTreeMap, io::Write};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use flate2::{Compression, write::DeflateEncoder};
 use serde_json::{Value, json};
 
 use super::{EventLog, LinkSample, ReplicaEvent, column::Column};
 
-/// Events that are ready to be put into a page.
+/// An event log that is encoded for embedding in a page.
 pub(crate) struct Packed {
-    /// Where each column is, and what the sources of the tables are.
+    /// The encoding and length of each column, and the lookup tables for their indices.
     pub(crate) layout: Value,
     /// Base64 of the deflated columns.
     pub(crate) data: String,
@@ -59,8 +60,8 @@ impl Packed {
             "drained": log.drained,
         });
         let mut deflate = DeflateEncoder::new(Vec::new(), Compression::default());
-        deflate.write_all(&packer.bytes).expect("memory takes everything");
-        Self { layout, data: base64(&deflate.finish().expect("memory takes everything")) }
+        deflate.write_all(&packer.bytes).expect("writing to memory cannot fail");
+        Self { layout, data: BASE64_STANDARD.encode(deflate.finish().expect("writing to memory cannot fail")) }
     }
 }
 
@@ -76,7 +77,7 @@ fn publishes(packer: &mut Packer, log: &EventLog, unit: u64) {
         sequence.delta_to(sequences.entry(publish.client).or_default(), publish.sequence);
         attempt.plain(publish.attempt.into());
         outcome.plain(publish.outcome.map_or(0, |(outcome, _)| outcome as u64));
-        after.plain(publish.outcome.map_or(0, |(_, told)| told.saturating_sub(publish.at_ns) / unit));
+        after.plain(publish.outcome.map_or(0, |(_, at)| at.saturating_sub(publish.at_ns) / unit));
         number.delta_to(numbers.entry(publish.client).or_default(), publish.number);
     }
     let [client, at, channel, queue, sequence, attempt, outcome, after, number] = columns;
@@ -104,7 +105,7 @@ fn receipts(packer: &mut Packer, log: &EventLog, unit: u64) {
         channel.plain(receipt.channel.into());
         at.delta(receipt.at_ns / unit);
         queue.plain(receipt.queue.into());
-        // 0 is nobody's.
+        // Zero means that no publish matches.
         publish.delta(receipt.publish.map_or(0, |publish| u64::from(publish) + 1));
         how.plain(u64::from(receipt.redelivered) | (u64::from(receipt.got) << 1));
         tag.delta_to(tags.entry(receipt.channel).or_default(), receipt.tag);
@@ -127,7 +128,7 @@ fn receipts(packer: &mut Packer, log: &EventLog, unit: u64) {
     );
 }
 
-/// The sources of the table: `[kind, node, group]`, by their number in its first column.
+/// Packs the replica events. Returns the `[kind, node, group]` triples that the first column indexes.
 fn replicas(packer: &mut Packer, log: &EventLog, unit: u64) -> Vec<[u32; 3]> {
     let mut numbers: BTreeMap<[u32; 3], usize> = BTreeMap::new();
     let mut sources = Vec::new();
@@ -207,7 +208,7 @@ fn links(packer: &mut Packer, log: &EventLog) {
     packer.table("links", columns);
 }
 
-/// The largest unit in which every time is a whole number: mostly a millisecond.
+/// The greatest common divisor of all timestamps, usually one millisecond.
 fn unit(log: &EventLog) -> u64 {
     let publishes = log.publishes.iter().flat_map(|publish| [Some(publish.at_ns), publish.outcome.map(|(_, at)| at)]);
     let receipts = log.receipts.iter().flat_map(|receipt| [Some(receipt.at_ns), receipt.settled.map(|(_, at)| at)]);
@@ -222,30 +223,9 @@ fn gcd(a: u64, b: u64) -> u64 {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 
-fn base64(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let word = (0..3).fold(0, |word, i| word << 8 | u32::from(group.get(i).copied().unwrap_or(0)));
-        for digit in 0..4 {
-            let value = word >> (18 - 6 * digit) & 63;
-            out.push(if digit <= group.len() { DIGITS[value as usize].into() } else { '=' });
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn base64_is_that_of_everyone_else() {
-        let cases = [("", ""), ("f", "Zg=="), ("fo", "Zm8="), ("foo", "Zm9v"), ("foob", "Zm9vYg==")];
-        for (plain, coded) in cases {
-            assert_eq!(base64(plain.as_bytes()), coded);
-        }
-    }
 
     #[test]
     fn an_empty_log_has_a_layout_too() {

@@ -1,113 +1,105 @@
-//! The page of `ferret load`: the figures of each broker side by side, and how each second went.
+//! The page of `ferret load`: the metrics of each broker side by side, and throughput over time.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
-use super::frame::{self, Kind};
+use super::{
+    join,
+    layout::{self, Kind},
+    svg_figure, tenths,
+};
 use crate::{
-    escape::html,
-    load::{LoadRecord, LoadTurn, LoadedBroker, compared},
+    load::{LoadRecord, LoadTurn, compared},
     quantity::count,
 };
 
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 180.0;
-/// Room for the numbers beside the chart and the seconds below it.
+/// Space for the axis labels, to the left of the chart and below it.
 const MARGIN: f64 = 64.0;
 const FOOT: f64 = 20.0;
 
-/// The way in which a chart counts a turn's seconds.
-type Seconds = fn(&LoadTurn) -> &[u64];
+/// Selects the per-second counts that a chart plots.
+type Series = fn(&LoadTurn) -> &[u64];
 
 /// Renders a measurement as one self-contained HTML page.
 pub fn render_load_html(record: &LoadRecord) -> String {
-    let names: Vec<String> = record.brokers.iter().map(|broker| html(&broker.product).to_string()).collect();
-    let charts = [("Confirmed", (|turn| &turn.confirmed) as Seconds), ("Delivered", |turn| &turn.delivered)];
-    let charts: String = charts.into_iter().map(|(title, seconds)| chart(record, title, seconds)).collect();
-    let body = format!(
-        "<main class=run><header class=hero><p class=eyebrow>Ferret load report</p><h1>{}</h1><p \
-         class=why><code>{}</code></p></header>\n<section>{}</section>\n{charts}</main>\n",
-        names.join(" and "),
-        html(&record.load),
-        table(record),
-    );
-    frame::page("Load", Kind::History, &body)
+    let body = html! {
+        main.run {
+            header.hero {
+                p.eyebrow { "Ferret load report" }
+                h1 { (join(record.brokers.iter().map(|broker| &broker.product), " and ")) }
+                p.why { code { (record.load) } }
+            }
+            section { (table(record)) }
+            (chart(record, "Confirmed messages per second", |round| &round.confirmed))
+            (chart(record, "Delivered messages per second", |round| &round.delivered))
+        }
+    };
+    layout::page("Load", Kind::History, body)
 }
 
-/// Medians over the turns, with the ratio of the first broker to each other one.
-fn table(record: &LoadRecord) -> String {
-    let mut head = String::from("<th>median of the turns");
-    for (number, broker) in record.brokers.iter().enumerate() {
-        let _ = write!(head, "<th class=r>{}{}", key(number), html(&broker.name));
+/// Medians over the rounds, with the ratio of the first broker to each of the others.
+fn table(record: &LoadRecord) -> Markup {
+    html! {
+        div.scroll { table {
+            thead { tr {
+                th { "median of the rounds" }
+                @for (index, broker) in record.brokers.iter().enumerate() { th.r { (swatch(index)) (broker.name) } }
+                @for other in record.brokers.iter().skip(1) { th.r { "ratio of first to " (other.name) } }
+            } }
+            tbody {
+                @for (name, cells) in compared(&record.brokers) {
+                    tr { td { (name) } @for cell in cells { td.r { (cell) } } }
+                }
+            }
+        } }
     }
-    for other in record.brokers.iter().skip(1) {
-        let _ = write!(head, "<th class=r>first to {}", html(&other.name));
-    }
-    let mut rows = String::new();
-    for (name, cells) in compared(&record.brokers) {
-        let _ = write!(rows, "<tr><td>{name}<td class=r>{}", cells.join("<td class=r>"));
-    }
-    format!("<div class=scroll><table><thead><tr>{head}</thead><tbody>{rows}</tbody></table></div>")
 }
 
-fn key(number: usize) -> String {
-    format!(
-        "<svg class=icon viewBox=\"0 0 16 16\" aria-hidden=true><path d=\"M1 8h14\" style=\"stroke:var(--n{})\"/></svg>",
-        number % 7
-    )
+fn swatch(broker: usize) -> Markup {
+    html! {
+        svg.icon viewBox="0 0 16 16" aria-hidden="true" { path d="M1 8h14" style={ "stroke:" (colour(broker)) } {} }
+    }
 }
 
-/// A line for each turn. Nothing if there is nothing to show.
-fn chart(record: &LoadRecord, title: &str, seconds: Seconds) -> String {
-    let turns = || record.brokers.iter().flat_map(|broker| &broker.turns).map(seconds);
-    let most = turns().flatten().copied().max().unwrap_or(0);
-    let length = turns().map(<[u64]>::len).max().unwrap_or(0);
-    if most == 0 || length < 2 {
-        return String::new();
+fn colour(broker: usize) -> String {
+    format!("var(--n{})", broker % 7)
+}
+
+/// Plots one line per broker and round. Empty if all values are zero or there are fewer than two seconds.
+fn chart(record: &LoadRecord, title: &str, series: Series) -> Markup {
+    let rounds = || record.brokers.iter().flat_map(|broker| &broker.turns).map(series);
+    let max = rounds().flatten().copied().max().unwrap_or(0);
+    let length = rounds().map(<[u64]>::len).max().unwrap_or(0);
+    if max == 0 || length < 2 {
+        return Markup::default();
     }
     let x = |second: usize| MARGIN + (WIDTH - MARGIN - 8.0) * second as f64 / (length - 1) as f64;
-    let y = |value: u64| 8.0 + (HEIGHT - FOOT - 8.0) * (1.0 - value as f64 / most as f64);
-    let mut marks = String::new();
-    for value in [0, most / 2, most] {
-        let _ = write!(
-            marks,
-            "<line class=rule x1={MARGIN} x2={WIDTH} y1={0:.1} y2={0:.1} /><text class=name x={1} y={2:.1}>{3}</text>",
-            y(value),
-            MARGIN - 8.0,
-            y(value) + 4.0,
-            count(value)
-        );
-    }
-    let _ = write!(
-        marks,
-        "<text x={MARGIN} y={HEIGHT}>1 s</text><text class=name x={} y={HEIGHT}>{length} s</text>",
-        WIDTH - 8.0
-    );
-    for (number, LoadedBroker { name, turns, .. }) in record.brokers.iter().enumerate() {
-        for (turn, values) in turns.iter().map(seconds).enumerate() {
-            let points: Vec<String> =
-                values.iter().enumerate().map(|(second, value)| format!("{:.1},{:.1}", x(second), y(*value))).collect();
-            let _ = write!(
-                marks,
-                "<polyline points=\"{}\" fill=none stroke=\"var(--n{})\" stroke-width=1.5><title>{}, turn \
-                 {}</title></polyline>",
-                points.join(" "),
-                number % 7,
-                html(name),
-                turn + 1
-            );
+    let y = |value: u64| 8.0 + (HEIGHT - FOOT - 8.0) * (1.0 - value as f64 / max as f64);
+    let point = |(second, value): (usize, &u64)| format!("{:.1},{:.1}", x(second), y(*value));
+    let shapes = html! {
+        @for value in [0, max / 2, max] {
+            line.rule x1=(MARGIN) x2=(WIDTH) y1=(tenths(y(value))) y2=(tenths(y(value))) {}
+            text.name x=(MARGIN - 8.0) y=(tenths(y(value) + 4.0)) { (count(value)) }
         }
-    }
-    format!(
-        "<section><h3>{title} messages in each second</h3>\n<div class=figure><div class=scroll><svg \
-         style=\"--w:{WIDTH};--h:{HEIGHT}\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=img aria-label=\"{title} messages in \
-         each second\">{marks}</svg></div></div></section>\n"
-    )
+        text x=(MARGIN) y=(HEIGHT) { "1 s" }
+        text.name x=(WIDTH - 8.0) y=(HEIGHT) { (length) " s" }
+        @for (index, broker) in record.brokers.iter().enumerate() {
+            @for (round, values) in broker.turns.iter().map(series).enumerate() {
+                @let points = join(values.iter().enumerate().map(point), " ");
+                polyline points=(points) fill="none" stroke=(colour(index)) stroke-width="1.5" {
+                    title { (broker.name) ", round " (round + 1) }
+                }
+            }
+        }
+    };
+    html! { section { h3 { (title) } (svg_figure(WIDTH as usize, HEIGHT as usize, title, shapes)) } }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::load::{LOAD_VERSION, LoadUnit};
+    use crate::load::{LOAD_VERSION, LoadUnit, LoadedBroker};
 
     fn broker(name: &str, confirmed: u64) -> LoadedBroker {
         let turn = LoadTurn { confirmed: vec![confirmed; 3], confirm_gap_ns: 5_000_000, ..LoadTurn::default() };
@@ -115,11 +107,12 @@ mod tests {
     }
 
     #[test]
-    fn brokers_stand_side_by_side_with_their_ratio() {
+    fn brokers_are_shown_side_by_side_with_their_ratio() {
         let brokers = vec![broker("warren", 3000), broker("amqp://a", 1500)];
         let page = render_load_html(&LoadRecord { version: LOAD_VERSION, load: "--size 1KiB".to_owned(), brokers });
-        assert!(page.contains("<tr><td>confirmed messages a second<td class=r>3,000<td class=r>1,500<td class=r>2.00"));
-        assert!(page.contains("Some &lt;b&gt;roker") && !page.contains("Delivered messages in each second"));
+        let row = ["confirmed messages per second", "3,000", "1,500", "2.00"];
+        assert!(page.contains(&row.join("</td><td class=\"r\">")));
+        assert!(page.contains("Some &lt;b&gt;roker") && !page.contains("Delivered messages per second"));
         assert_eq!(page.matches("<polyline").count(), 2);
         assert_eq!(LoadUnit::Bytes.show(2048.0), "2.00 KiB");
     }

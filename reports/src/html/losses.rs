@@ -1,69 +1,64 @@
-//! The loss map: which confirmed messages nobody received, where in the queue they were, and what each replica's log
-//! lost.
+//! The loss map: confirmed messages that were never received, their queue positions, and each replica's lost entries.
 //!
-//! What is lost at the beginning of a queue, in its middle or at its end points to different causes: a forgotten
-//! snapshot, a skipped entry, an unsynced tail.
+//! The position suggests the cause: a missing snapshot loses the beginning of a queue, a skipped entry the middle, and
+//! a missing fsync the end.
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::names;
+use maud::{Markup, html};
+
+use super::{column, excess, join, message_link, names, number_column, time_link};
 use crate::{
     EventLog, InvariantResult, InvariantVerdict, Outcome, ReplicaKind, RunRecord,
-    escape::html,
-    quantity::{count, instant, some},
+    quantity::{count, instant, plural},
 };
 
-/// A strip is so many cells wide, at most.
+/// The maximum number of cells in a queue's strip.
 const CELLS_MAX: usize = 240;
 const STRIP_WIDTH: f64 = 960.0;
 const STRIP_HEIGHT: usize = 22;
-/// Lost messages that are listed by name.
+/// The maximum number of lost messages that are listed by name.
 const NAMED_MAX: usize = 60;
+/// The maximum number of truncations that are listed for one replica.
+const TRUNCATIONS_MAX: usize = 4;
 
-pub(super) fn map(run: &RunRecord, log: &EventLog) -> String {
+pub(super) fn map(run: &RunRecord, log: &EventLog) -> Markup {
     let received = log.received();
-    let mut out = String::from("<section id=losses>");
-    let here = log.publishes.iter().filter(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _))));
-    let confirmed = if log.gaps.is_some() { run.messages.confirmed } else { here.count() as u64 };
+    let retained = log.publishes.iter().filter(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _))));
+    let confirmed = if log.gaps.is_some() { run.messages.confirmed } else { retained.count() as u64 };
     let lost: Vec<usize> = (0..log.publishes.len()).filter(|row| log.is_lost(*row, &received)).collect();
-    let until = if log.drained { "" } else { " The final drain did not finish: some may still be in their queue." };
-    let broken =
+    let caveat = " The final drain did not finish: some may still be in their queue.";
+    let is_loss =
         |result: &InvariantResult| result.name == "no-confirmed-loss" && result.verdict == InvariantVerdict::Violated;
-    if lost.is_empty() && run.invariants.iter().any(broken) {
-        out.push_str(
-            "<h3>Each confirmed message reached somebody, but not every queue that it was for</h3>\
-             <p class=caption>What is missing, the verdict names.</p>",
-        );
-    } else if lost.is_empty() {
-        let _ = write!(
-            out,
-            "<h3>No confirmed message was lost</h3><p class=caption>{} confirmed, every one received at least once.{until}</p>",
-            count(confirmed)
-        );
-    } else {
-        let _ = write!(
-            out,
-            "<h3>{} of {} confirmed were never received</h3>",
-            some(lost.len(), "message"),
-            count(confirmed)
-        );
-        if !log.drained {
-            let _ = write!(out, "<p class=caption>{until}</p>");
+    html! {
+        section #losses {
+            @if lost.is_empty() && run.invariants.iter().any(is_loss) {
+                h3 { "Every confirmed message was received, but not from every queue that it was routed to" }
+                p.caption { "The verdict names the missing copies." }
+            } @else if lost.is_empty() {
+                h3 { "No confirmed message was lost" }
+                p.caption {
+                    (count(confirmed)) " confirmed, every one received at least once." @if !log.drained { (caveat) }
+                }
+            } @else {
+                h3 { "Never received: " (plural(lost.len(), "message")) " of " (count(confirmed)) " confirmed" }
+                @if !log.drained { p.caption { (caveat) } }
+                // Queue positions are known only if no events were pruned.
+                @if log.gaps.is_none() {
+                    @for (queue, name) in (0..).zip(&log.queues) { (strip(log, queue, name, &received)) }
+                }
+                p.named {
+                    (join(lost.iter().take(NAMED_MAX).map(|row| message_link(run, &log.publishes[*row])), " "))
+                    @if let Some(more) = excess(lost.len(), NAMED_MAX) { " and " (count(more)) " more" }
+                }
+            }
+            (replica_table(run, log))
         }
-        // Where in a queue they were, only all of its messages show.
-        for (queue, name) in log.queues.iter().enumerate().filter(|_| log.gaps.is_none()) {
-            strip(&mut out, log, queue as u32, name, &received);
-        }
-        let _ = write!(out, "<p class=named>{}", names_of(run, log, &lost));
-        out.push_str("</p>");
     }
-    replicas(&mut out, run, log);
-    out.push_str("</section>\n");
-    out
 }
 
-/// One queue's confirmed messages from first to last, with what is lost marked.
-fn strip(out: &mut String, log: &EventLog, queue: u32, name: &str, received: &[bool]) {
+/// Draws a queue's confirmed messages in publish order, with the lost ones marked.
+fn strip(log: &EventLog, queue: u32, name: &str, received: &[bool]) -> Markup {
     let of_queue = |row: &usize| {
         log.publishes[*row].queue == queue && matches!(log.publishes[*row].outcome, Some((Outcome::Confirmed, _)))
     };
@@ -71,20 +66,11 @@ fn strip(out: &mut String, log: &EventLog, queue: u32, name: &str, received: &[b
     let is_lost: Vec<bool> = messages.iter().map(|row| !received[*row]).collect();
     let total = is_lost.iter().filter(|lost| **lost).count();
     if total == 0 {
-        return;
+        return Markup::default();
     }
     let prefix = is_lost.iter().take_while(|lost| **lost).count();
-    let postfix = if prefix == is_lost.len() { 0 } else { is_lost.iter().rev().take_while(|lost| **lost).count() };
-    let middle = total - prefix - postfix;
-    let _ = write!(
-        out,
-        "<p><b>{}</b>: {} lost at the beginning, {} in the middle, {} at the end of {} confirmed, in order of publishing</p>",
-        html(name),
-        count(prefix as u64),
-        count(middle as u64),
-        count(postfix as u64),
-        count(messages.len() as u64)
-    );
+    let suffix = if prefix == is_lost.len() { 0 } else { is_lost.iter().rev().take_while(|lost| **lost).count() };
+    let middle = total - prefix - suffix;
     let cells = messages.len().min(CELLS_MAX);
     let mut lost_cells = String::new();
     for cell in 0..cells {
@@ -97,51 +83,43 @@ fn strip(out: &mut String, log: &EventLog, queue: u32, name: &str, received: &[b
         }
     }
     let time = |row: Option<&usize>| row.map_or(String::new(), |row| instant(log.publishes[*row].at_ns));
-    let _ = write!(
-        out,
-        "<div class=strip><svg viewBox=\"0 0 {STRIP_WIDTH} {STRIP_HEIGHT}\" preserveAspectRatio=none role=img \
-         aria-label=\"Where in {name} the lost messages were\"><rect class=kept width={STRIP_WIDTH} height={STRIP_HEIGHT} \
-         /><path class=lost d=\"{lost_cells}\"/></svg><div class=ends><span>first, {}</span><span>last, {}</span></div></div>",
-        time(messages.first()),
-        time(messages.last()),
-        name = html(name),
-    );
-}
-
-fn names_of(run: &RunRecord, log: &EventLog, lost: &[usize]) -> String {
-    let mut named: Vec<String> = lost
-        .iter()
-        .take(NAMED_MAX)
-        .map(|row| {
-            let name = html(&names::message(run, &log.publishes[*row]));
-            format!("<a href=\"#message={name}\">{name}</a>")
-        })
-        .collect();
-    if let Some(more) = lost.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
-        named.push(format!("and {} more", count(more as u64)));
+    html! {
+        p {
+            b { (name) } ": " (count(prefix as u64)) " lost at the beginning, " (count(middle as u64))
+            " in the middle, " (count(suffix as u64)) " at the end of " (count(messages.len() as u64))
+            " confirmed, in publish order"
+        }
+        div.strip {
+            svg viewBox={ "0 0 " (STRIP_WIDTH) " " (STRIP_HEIGHT) } preserveAspectRatio="none" role="img"
+                aria-label={ "Positions of the lost messages in " (name) } {
+                rect.kept width=(STRIP_WIDTH) height=(STRIP_HEIGHT) {}
+                path.lost d=(lost_cells) {}
+            }
+            div.ends { span { "first, " (time(messages.first())) } span { "last, " (time(messages.last())) } }
+        }
     }
-    named.join(" ")
 }
 
-/// A stretch of a replica's log that is gone.
-struct Cut {
+/// The log indices of one replica at the end of the run.
+#[derive(Default)]
+struct Replica {
+    last: u64,
+    durable: u64,
+    applied: u64,
+    truncations: Vec<Truncation>,
+}
+
+/// A range of entries that was removed from the end of a replica's log.
+struct Truncation {
     at_ns: u64,
-    /// First and last index that were there before.
+    /// The first and the last removed index.
     from: u64,
     to: u64,
-    how: &'static str,
+    cause: &'static str,
 }
 
-/// What each replica has of each queue's log, and what of it was cut off.
-fn replicas(out: &mut String, run: &RunRecord, log: &EventLog) {
-    #[derive(Default)]
-    struct Replica {
-        last: u64,
-        durable: u64,
-        applied: u64,
-        compacted: u64,
-        cuts: Vec<Cut>,
-    }
+/// Replays the replica events of all queues. The key is the group and the node.
+fn replicas(log: &EventLog) -> BTreeMap<(u32, u32), Replica> {
     let mut found: BTreeMap<(u32, u32), Replica> = BTreeMap::new();
     for event in &log.replicas {
         if event.group == 0 && event.kind != ReplicaKind::SyncedDataLost {
@@ -151,16 +129,19 @@ fn replicas(out: &mut String, run: &RunRecord, log: &EventLog) {
         match event.kind {
             ReplicaKind::Appended => {
                 if event.what <= replica.last {
-                    let cut =
-                        Cut { at_ns: event.at_ns, from: event.what, to: replica.last, how: "replaced by a leader's" };
-                    replica.cuts.push(cut);
+                    let truncation = Truncation {
+                        at_ns: event.at_ns,
+                        from: event.what,
+                        to: replica.last,
+                        cause: "overwritten by the leader",
+                    };
+                    replica.truncations.push(truncation);
                     replica.durable = replica.durable.min(event.what - 1);
                 }
                 replica.last = event.what;
             }
             ReplicaKind::Persisted => replica.durable = replica.durable.max(event.what.min(replica.last)),
             ReplicaKind::Applied => replica.applied = event.what,
-            ReplicaKind::Compacted => replica.compacted = event.what,
             ReplicaKind::SnapshotInstalled => {
                 replica.last = replica.last.max(event.what);
                 replica.durable = replica.durable.max(event.what);
@@ -169,12 +150,12 @@ fn replicas(out: &mut String, run: &RunRecord, log: &EventLog) {
             ReplicaKind::Recovered => {
                 if event.what < replica.last {
                     let from = event.what + 1;
-                    let how = if from <= replica.durable {
-                        "gone after a restart, though believed durable"
+                    let cause = if from <= replica.durable {
+                        "lost in a restart, although reported durable"
                     } else {
-                        "gone after a restart, never synced"
+                        "lost in a restart, never synced"
                     };
-                    replica.cuts.push(Cut { at_ns: event.at_ns, from, to: replica.last, how });
+                    replica.truncations.push(Truncation { at_ns: event.at_ns, from, to: replica.last, cause });
                 }
                 replica.last = event.what;
                 replica.durable = event.what;
@@ -183,46 +164,47 @@ fn replicas(out: &mut String, run: &RunRecord, log: &EventLog) {
         }
     }
     found.retain(|(group, _), _| *group > 0);
+    found
+}
+
+fn replica_table(run: &RunRecord, log: &EventLog) -> Markup {
+    let mut found = replicas(log);
     let since = log.gaps.as_ref().map_or(0, |gaps| gaps.until_ns);
-    found.values_mut().for_each(|replica| replica.cuts.retain(|cut| cut.at_ns >= since));
+    found.values_mut().for_each(|replica| replica.truncations.retain(|truncation| truncation.at_ns >= since));
     if found.is_empty() {
-        return;
+        return Markup::default();
     }
-    let when = if since == 0 { "on the way".to_owned() } else { format!("from {} on", instant(since)) };
-    let _ = write!(
-        out,
-        "<h4>Per replica</h4><div class=scroll><table><thead><tr><th scope=col>Queue</th><th scope=col>Replica</th><th \
-         scope=col class=r>Log reaches</th><th scope=col class=r>Durable</th><th scope=col class=r>Applied</th><th \
-         scope=col>What its log lost {when}</th></tr></thead><tbody>"
-    );
-    for ((group, node), replica) in &found {
-        let mut lost: Vec<String> = replica
-            .cuts
-            .iter()
-            .take(4)
-            .map(|cut| {
-                let entries = if cut.from == cut.to {
-                    format!("entry {}", count(cut.from))
-                } else {
-                    format!("entries {} to {}", count(cut.from), count(cut.to))
-                };
-                let at = instant(cut.at_ns);
-                format!("<a href=\"#at={}\">{at}</a>: {entries} {}", cut.at_ns, cut.how)
-            })
-            .collect();
-        if replica.cuts.len() > 4 {
-            lost.push(format!("and {} more", some(replica.cuts.len() - 4, "time")));
+    html! {
+        h4 { "Per replica" }
+        div.scroll { table {
+            thead { tr {
+                (column("Queue")) (column("Replica"))
+                (number_column("Last index")) (number_column("Durable")) (number_column("Applied"))
+                th scope="col" { "Lost log entries" @if since > 0 { " since " (instant(since)) } }
+            } }
+            tbody {
+                @for ((group, node), replica) in &found {
+                    tr {
+                        th scope="row" { (log.groups.get(*group as usize).map_or("?", String::as_str)) }
+                        td { (names::node(run, *node)) }
+                        @for index in [replica.last, replica.durable, replica.applied] { td.r { (count(index)) } }
+                        td { (truncation_list(&replica.truncations)) }
+                    }
+                }
+            }
+        } }
+    }
+}
+
+fn truncation_list(truncations: &[Truncation]) -> Markup {
+    html! {
+        @if truncations.is_empty() { span.faint { "none" } }
+        @for (index, &Truncation { at_ns, from, to, cause }) in truncations.iter().take(TRUNCATIONS_MAX).enumerate() {
+            @if index > 0 { br; }
+            (time_link(at_ns)) ": "
+            @if from == to { "entry " (count(from)) } @else { "entries " (count(from)) " to " (count(to)) }
+            " " (cause)
         }
-        let lost = if lost.is_empty() { "<span class=faint>nothing</span>".to_owned() } else { lost.join("<br>") };
-        let _ = write!(
-            out,
-            "<tr><th scope=row>{}</th><td>{}</td><td class=r>{}</td><td class=r>{}</td><td class=r>{}</td><td>{lost}</td></tr>",
-            html(log.groups.get(*group as usize).map_or("?", String::as_str)),
-            html(names::node(run, *node)),
-            count(replica.last),
-            count(replica.durable),
-            count(replica.applied)
-        );
+        @if let Some(more) = excess(truncations.len(), TRUNCATIONS_MAX) { br; "and " (count(more)) " more" }
     }
-    out.push_str("</tbody></table></div>");
 }

@@ -1,11 +1,11 @@
-//! The report: one self-contained page that works from `file://` and asks nothing of any network.
+//! HTML reports. Each is one self-contained page that works from `file://` and makes no network requests.
 //!
-//! The verdict comes first, then the witness as a picture, then what happened on zoomable lanes, then the numbers. What
-//! can be read without the page's script is written here; the script (`page/*.js`) draws the lanes and charts from the
-//! packed events, and finds messages in them.
+//! A run's page shows the verdict, the witness diagram, a zoomable timeline and the statistics, in that order. The maud
+//! templates here render everything that is readable without JavaScript. The script (`page/*.js`) draws the lanes and
+//! charts from the packed events and implements the message search.
 
-mod frame;
 mod history;
+mod layout;
 mod ledger;
 mod load;
 mod losses;
@@ -15,60 +15,62 @@ mod overview;
 mod recovery;
 mod regions;
 mod run;
-mod standstills;
+mod stalls;
 mod store;
 mod sweep;
 mod tables;
 mod witness;
 
-pub use frame::POLICY;
 pub use history::{is_history_html, render_history_html};
+pub use layout::POLICY;
 pub use load::render_load_html;
+use maud::{Markup, Render, html};
 pub use store::{render_calls_html, render_difference_html, render_scenario_html, render_store_html};
 
 use crate::{
-    EventLog, InvariantResult, InvariantVerdict, MessageLedger, RunRecord, Unmade, Verdict, escape::html, finding,
-    quantity::count,
+    EventLog, InvariantResult, InvariantVerdict, MessageLedger, Publish, RunRecord, Unmade, Verdict, finding,
+    quantity::instant,
 };
 
-/// A run of an overview, and where its own page is, relative to the overview's.
+/// A run in an overview, with the URL of its page relative to the overview.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkedRun<'a> {
     pub record: &'a RunRecord,
     pub page: &'a str,
 }
 
-/// The page of one run, with all its events.
+/// Renders the page of one run, with its events embedded.
 pub fn render_run_html(run: &RunRecord, events: &EventLog) -> String {
     run_page(run, &run::Events::of(run, events))
 }
 
-/// The page of an application's run. The ledger replaces the loss map, which knows no TTLs or limits.
+/// Renders the page of an application's run. The ledger replaces the loss map, which ignores TTLs and length limits.
 pub fn render_application_html(run: &RunRecord, events: &EventLog, ledger: &MessageLedger) -> String {
     let mut events = run::Events::of(run, events);
     events.losses = ledger::table(ledger);
     run_page(run, &events)
 }
 
-/// `page`, which [`render_run_html`] made for the same run, with a record that was judged anew. `None` if it is no such
-/// page.
+/// Renders a run's page again after its verdict changed, reusing the events in `page`.
+///
+/// Returns `None` if `page` does not have the structure that [`render_run_html`] produces.
 pub fn rejudge_run_html(page: &str, run: &RunRecord) -> Option<String> {
     regions::refill(&run_page(run, &run::Events::default()), page)
 }
 
-/// The page over many runs: the sweep's `verdict`, what failed, why, with which seeds.
+/// Renders the overview of a sweep: its `verdict`, the failures by cause, and the results of each seed.
 pub fn render_overview_html(runs: &[LinkedRun<'_>], unmade: &Unmade, verdict: Verdict) -> String {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
     let title = finding::overall(&records, unmade, verdict);
-    frame::page(&title, frame::Kind::Overview, &overview::overview(runs, unmade, verdict))
+    layout::page(&title, layout::Kind::Overview, overview::overview(runs, unmade, verdict))
 }
 
 fn run_page(run: &RunRecord, events: &run::Events) -> String {
-    let title = format!("{}: {}", finding::word(run.verdict), run.scenario.name);
-    frame::page(&title, frame::Kind::Run, &run::alone(run, events))
+    let title = format!("{}: {}", run.verdict.word(), run.scenario.name);
+    layout::page(&title, layout::Kind::Run, run::body(run, events))
 }
 
-/// How a verdict looks: the class that colours it. The word and the icon always stand beside the colour.
+/// The CSS class that colours a verdict.
 fn tone(verdict: Verdict) -> &'static str {
     match verdict {
         Verdict::Pass => "good",
@@ -79,7 +81,7 @@ fn tone(verdict: Verdict) -> &'static str {
 }
 
 /// A warning gets an exclamation mark, because the question mark of its tone means undecided.
-fn result_icon(result: &InvariantResult) -> &'static str {
+fn result_icon(result: &InvariantResult) -> Markup {
     icon(if result.is_warning() { "over" } else { result_tone(result) })
 }
 
@@ -96,34 +98,79 @@ fn invariant_tone(verdict: InvariantVerdict) -> &'static str {
     }
 }
 
-/// A verdict's shape: what is known to be too much or too little gets an exclamation mark, not a question mark.
-fn verdict_icon(verdict: Verdict) -> &'static str {
+/// A crossed threshold or an incomplete run gets an exclamation mark, because the question mark means undecided.
+fn verdict_icon(verdict: Verdict) -> Markup {
     match verdict {
         Verdict::Threshold | Verdict::Incomplete => icon("over"),
         other => icon(tone(other)),
     }
 }
 
-/// A shape for each tone, so that colour is never alone: check, cross, question mark, empty circle.
-fn icon(tone: &str) -> &'static str {
-    match tone {
-        "good" => "<svg class=icon viewBox=\"0 0 16 16\" aria-hidden=true><path d=\"M3 8.5l3.4 3.4L13 4.8\"/></svg>",
-        "bad" => "<svg class=icon viewBox=\"0 0 16 16\" aria-hidden=true><path d=\"M4 4l8 8M12 4l-8 8\"/></svg>",
-        "warn" => {
-            "<svg class=icon viewBox=\"0 0 16 16\" aria-hidden=true><path d=\"M5.2 5.6a2.8 2.8 0 1 1 4.4 2.3c-1 .7-1.6 \
-             1.2-1.6 2.2M8 13v.2\"/></svg>"
+/// A distinct shape for each tone, so that no information depends on colour alone.
+fn icon(tone: &str) -> Markup {
+    html! {
+        svg.icon viewBox="0 0 16 16" aria-hidden="true" {
+            @match tone {
+                "good" => { path d="M3 8.5l3.4 3.4L13 4.8" {} }
+                "bad" => { path d="M4 4l8 8M12 4l-8 8" {} }
+                "warn" => { path d="M5.2 5.6a2.8 2.8 0 1 1 4.4 2.3c-1 .7-1.6 1.2-1.6 2.2M8 13v.2" {} }
+                "over" => { path d="M8 3v6.2M8 12.9v.2" {} }
+                _ => { circle cx="8" cy="8" r="4.6" {} }
+            }
         }
-        "over" => "<svg class=icon viewBox=\"0 0 16 16\" aria-hidden=true><path d=\"M8 3v6.2M8 12.9v.2\"/></svg>",
-        _ => "<svg class=icon viewBox=\"0 0 16 16\" aria-hidden=true><circle cx=8 cy=8 r=4.6 /></svg>",
     }
 }
 
-fn badge(verdict: Verdict) -> String {
-    let tone = tone(verdict);
-    format!("<span class=\"badge {tone}\">{}{}</span>", verdict_icon(verdict), finding::word(verdict))
+fn badge(verdict: Verdict) -> Markup {
+    html! { span.badge.(tone(verdict)) { (verdict_icon(verdict)) (verdict.word()) } }
 }
 
-/// `n things`, or just the number when the thing has no name.
-fn checked(n: u64, unit: &str) -> String {
-    format!("<b>{}</b> {}", count(n), html(unit))
+/// A column header.
+fn column(label: &str) -> Markup {
+    html! { th scope="col" { (label) } }
+}
+
+/// A right-aligned column header.
+fn number_column(label: &str) -> Markup {
+    html! { th.r scope="col" { (label) } }
+}
+
+/// A link that moves the timeline to `at_ns`.
+fn time_link(at_ns: u64) -> Markup {
+    html! { a href={ "#at=" (at_ns) } { (instant(at_ns)) } }
+}
+
+/// A link that shows the events of a message.
+fn message_link(run: &RunRecord, publish: &Publish) -> Markup {
+    let name = names::message(run, publish);
+    html! { a href={ "#message=" (name) } { (name) } }
+}
+
+/// The id of a fault's table row. It uses the 1-based position, because a repeated step produces several faults.
+fn fault_id(run_number: usize, position: usize) -> String {
+    format!("run-{run_number}-fault-{position}")
+}
+
+/// An SVG image that scrolls horizontally on narrow screens.
+fn svg_figure(width: usize, height: usize, label: &str, shapes: Markup) -> Markup {
+    html! {
+        div.figure { div.scroll {
+            svg style={ "--w:" (width) ";--h:" (height) } viewBox={ "0 0 " (width) " " (height) } role="img"
+                aria-label=(label) { (shapes) }
+        } }
+    }
+}
+
+/// Formats an SVG coordinate with one decimal.
+fn tenths(value: f64) -> String {
+    format!("{value:.1}")
+}
+
+fn join(items: impl IntoIterator<Item = impl Render>, separator: &str) -> Markup {
+    html! { @for (index, item) in items.into_iter().enumerate() { @if index > 0 { (separator) } (item) } }
+}
+
+/// The number of items beyond `limit`, if there are any.
+fn excess(items: usize, limit: usize) -> Option<u64> {
+    (items > limit).then(|| (items - limit) as u64)
 }

@@ -1,4 +1,4 @@
-//! The names behind the event log's indices.
+//! Resolves the indices in the event log to names.
 
 use crate::{EventLog, Publish, RunRecord};
 
@@ -19,12 +19,12 @@ pub(super) fn node(run: &RunRecord, node: u32) -> &str {
     run.timeline.nodes.get(node as usize).map_or("?", String::as_str)
 }
 
-/// The client that has the channel.
+/// The name of the client that owns the channel.
 pub(super) fn client_of<'a>(run: &'a RunRecord, log: &EventLog, channel: u32) -> &'a str {
     log.channels.get(channel as usize).map_or("?", |channel| client(run, channel.client))
 }
 
-/// The node that the channel goes through.
+/// The name of the node that the channel is connected to.
 pub(super) fn node_of<'a>(run: &'a RunRecord, log: &EventLog, channel: u32) -> &'a str {
     log.channels.get(channel as usize).map_or("?", |channel| node(run, channel.node))
 }

@@ -1,42 +1,42 @@
-//! The ledger of unknown outcomes: publishes whose publisher will never be told, and what became of each.
+//! The table of unknown outcomes: publishes that got no response from the broker, and whether each took effect.
 
-use std::{cmp::Reverse, collections::BTreeMap, fmt::Write};
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use super::names;
+use maud::{Markup, html};
+
+use super::{column, excess, message_link, names, number_column};
 use crate::{
-    EventLog, Outcome, RunRecord,
-    escape::html,
-    quantity::{count, duration, instant, some},
+    EventLog, Outcome, Publish, RunRecord,
+    quantity::{count, duration, instant, plural},
 };
 
-/// The table shows so many; every one of them is in the timeline.
+/// The row limit of the table. The timeline shows the rest.
 const ROWS_MAX: usize = 100;
 
 /// How an unknown outcome resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    /// A client received it after all.
+enum Resolution {
+    /// A client received this attempt.
     Received,
-    /// Another attempt of the same message was confirmed; this one left no trace.
-    Retried,
-    /// Another attempt was received, in a part of a long run that is forgotten.
-    Replaced,
-    /// Nobody ever saw it.
-    Vanished,
+    /// This attempt was never received. Another attempt of the same message was confirmed.
+    RetryConfirmed,
+    /// Another attempt was received in the pruned part of a long run.
+    RetryReceived,
+    NeverSeen,
 }
 
-impl Fate {
-    fn words(self) -> (&'static str, &'static str) {
+impl Resolution {
+    fn tone_and_label(self) -> (&'static str, &'static str) {
         match self {
-            Self::Received => ("good", "it took effect: a client received it"),
-            Self::Retried => ("good", "it took no effect: a later attempt was confirmed in its place"),
-            Self::Replaced => ("good", "it took no effect: a later attempt was received in its place"),
-            Self::Vanished => ("void", "it took no effect, or nobody was there to see it"),
+            Self::Received => ("good", "took effect: received by a client"),
+            Self::RetryConfirmed => ("good", "had no effect: a retry was confirmed instead"),
+            Self::RetryReceived => ("good", "had no effect: a retry was received instead"),
+            Self::NeverSeen => ("void", "had no effect that a client observed"),
         }
     }
 }
 
-pub(super) fn ledger(run: &RunRecord, log: &EventLog) -> String {
+pub(super) fn table(run: &RunRecord, log: &EventLog) -> Markup {
     let first_receipt = first_receipts(log);
     let mut confirmed: BTreeMap<(u32, u64), u32> = BTreeMap::new();
     for publish in &log.publishes {
@@ -46,89 +46,88 @@ pub(super) fn ledger(run: &RunRecord, log: &EventLog) -> String {
     }
     let open = |outcome| matches!(outcome, None | Some((Outcome::Unknown, _)));
     let mut unknown: Vec<usize> = (0..log.publishes.len()).filter(|row| open(log.publishes[*row].outcome)).collect();
-    // Only what was received is forgotten.
-    let here = unknown.iter().filter(|row| log.publishes[**row].outcome.is_some()).count() as u64;
-    let forgotten = log.gaps.as_ref().map_or(0, |_| run.messages.unknown.saturating_sub(here));
-    if unknown.is_empty() && forgotten == 0 {
-        return "<section id=unknown><h3>No outcome stayed unknown</h3><p class=caption>Every publish was confirmed, \
-                refused or returned.</p></section>\n"
-            .to_owned();
+    // Only received messages are pruned.
+    let retained = unknown.iter().filter(|row| log.publishes[**row].outcome.is_some()).count() as u64;
+    let pruned = log.gaps.as_ref().map_or(0, |_| run.messages.unknown.saturating_sub(retained));
+    if unknown.is_empty() && pruned == 0 {
+        return html! {
+            section #unknown {
+                h3 { "No unknown outcomes" }
+                p.caption { "Every publish was confirmed, nacked or returned." }
+            }
+        };
     }
     let retry = |row: usize| log.gaps.as_ref()?.retried.get(&u32::try_from(row).ok()?);
-    let fate = |row: usize| {
+    let resolution = |row: usize| {
         let publish = &log.publishes[row];
         match first_receipt[row] {
-            Some(_) => Fate::Received,
-            None if confirmed.contains_key(&(publish.client, publish.sequence)) => Fate::Retried,
-            None if retry(row).is_some() => Fate::Replaced,
-            None => Fate::Vanished,
+            Some(_) => Resolution::Received,
+            None if confirmed.contains_key(&(publish.client, publish.sequence)) => Resolution::RetryConfirmed,
+            None if retry(row).is_some() => Resolution::RetryReceived,
+            None => Resolution::NeverSeen,
         }
     };
-    // What may be missing comes first.
-    unknown.sort_by_key(|row| Reverse(fate(*row)));
-    let mut counts: BTreeMap<Fate, u64> = BTreeMap::new();
-    counts.extend((forgotten > 0).then_some((Fate::Received, forgotten)));
+    // List possibly missing messages first.
+    unknown.sort_by_key(|row| Reverse(resolution(*row)));
+    let mut counts: BTreeMap<Resolution, u64> = BTreeMap::new();
+    counts.extend((pruned > 0).then_some((Resolution::Received, pruned)));
     for row in &unknown {
-        *counts.entry(fate(*row)).or_default() += 1;
+        *counts.entry(resolution(*row)).or_default() += 1;
     }
-    let mut out = format!(
-        "<section id=unknown><h3>{} unknown, and how each resolved</h3><ul class=tally>",
-        some(unknown.len() + forgotten as usize, "outcome")
-    );
-    for (fate, n) in &counts {
-        let (tone, words) = fate.words();
-        let _ = write!(out, "<li class={tone}><b>{}</b> {words}</li>", count(*n));
-    }
-    out.push_str(
-        "</ul><div class=\"scroll tall\"><table><thead><tr><th scope=col>Message</th><th scope=col class=r>Published</th><th \
-         scope=col>Through</th><th scope=col class=r>Given up after</th><th scope=col>Resolved</th></tr></thead><tbody>",
-    );
-    for row in unknown.iter().take(ROWS_MAX) {
-        let publish = &log.publishes[*row];
-        let name = names::message(run, publish);
-        let waited = match publish.outcome {
-            Some((_, at)) => duration(at.saturating_sub(publish.at_ns)),
-            None => "still open".to_owned(),
-        };
-        let resolved = match (fate(*row), first_receipt[*row]) {
-            (Fate::Received, Some(receipt)) => {
-                let receipt = &log.receipts[receipt];
-                format!(
-                    "received by {} at {}",
-                    html(names::client_of(run, log, receipt.channel)),
-                    instant(receipt.at_ns)
-                )
+    let describe = |row: usize| {
+        let publish = &log.publishes[row];
+        if let Some(receipt) = first_receipt[row].map(|receipt| &log.receipts[receipt]) {
+            format!("received by {} at {}", names::client_of(run, log, receipt.channel), instant(receipt.at_ns))
+        } else if let Some(attempt) = confirmed.get(&(publish.client, publish.sequence)) {
+            format!("never seen; attempt {attempt} was confirmed")
+        } else {
+            retry(row).map_or("never seen".to_owned(), |later| format!("never seen; attempt {later} was received"))
+        }
+    };
+    html! {
+        section #unknown {
+            h3 { (plural(unknown.len() + pruned as usize, "outcome")) " unknown, and how each resolved" }
+            ul.tally {
+                @for (resolution, n) in counts {
+                    @let (tone, label) = resolution.tone_and_label();
+                    li.(tone) { b { (count(n)) } " " (label) }
+                }
             }
-            (Fate::Retried, _) => {
-                let attempt = confirmed[&(publish.client, publish.sequence)];
-                format!("never seen; attempt {attempt} was confirmed")
+            div.scroll.tall { table {
+                thead { tr {
+                    (column("Message")) (number_column("Published")) (column("Node"))
+                    (number_column("Waited")) (column("Resolution"))
+                } }
+                tbody {
+                    @for &row in unknown.iter().take(ROWS_MAX) {
+                        (publish_row(run, log, &log.publishes[row], &describe(row)))
+                    }
+                }
+            } }
+            @if let Some(more) = excess(unknown.len(), ROWS_MAX) {
+                p.caption { (count(more)) " more are in the timeline, marked in the publishers' lanes." }
             }
-            _ => {
-                retry(*row).map_or("never seen".to_owned(), |later| format!("never seen; attempt {later} was received"))
-            }
-        };
-        let _ = write!(
-            out,
-            "<tr><th scope=row><a href=\"#message={name}\">{name}</a></th><td class=r>{}</td><td>{}</td><td \
-             class=r>{waited}</td><td>{resolved}</td></tr>",
-            instant(publish.at_ns),
-            html(names::node_of(run, log, publish.channel)),
-            name = html(&name),
-        );
+        }
     }
-    out.push_str("</tbody></table></div>");
-    if let Some(more) = unknown.len().checked_sub(ROWS_MAX).filter(|more| *more > 0) {
-        let _ = write!(
-            out,
-            "<p class=caption>{} more are in the timeline, marked in the publishers' lanes.</p>",
-            count(more as u64)
-        );
-    }
-    out.push_str("</section>\n");
-    out
 }
 
-/// The first receipt of each publish.
+fn publish_row(run: &RunRecord, log: &EventLog, publish: &Publish, resolution: &str) -> Markup {
+    let waited = match publish.outcome {
+        Some((_, at)) => duration(at.saturating_sub(publish.at_ns)),
+        None => "still open".to_owned(),
+    };
+    html! {
+        tr {
+            th scope="row" { (message_link(run, publish)) }
+            td.r { (instant(publish.at_ns)) }
+            td { (names::node_of(run, log, publish.channel)) }
+            td.r { (waited) }
+            td { (resolution) }
+        }
+    }
+}
+
+/// For each publish, the index of its first receipt.
 fn first_receipts(log: &EventLog) -> Vec<Option<usize>> {
     let mut first = vec![None; log.publishes.len()];
     for (row, receipt) in log.receipts.iter().enumerate() {

@@ -1,57 +1,59 @@
-//! The page over several runs: the finding over all, the failures by their cause, and what each seed showed.
+//! The overview of a sweep: the overall verdict, the failures grouped by cause, and the results of each seed.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{LinkedRun, badge, run::sentence, sweep, tone, verdict_icon, witness};
+use maud::{Markup, html};
+
+use super::{LinkedRun, badge, excess, join, layout, run::sentence, sweep, tone, verdict_icon, witness};
 use crate::{
-    RunRecord, ScenarioWarning, Unmade, Verdict,
-    escape::html,
-    finding,
-    quantity::{count, seconds, some, speed},
+    RunRecord, ScenarioWarning, Unmade, Verdict, finding,
+    quantity::{count, plural, seconds, speed},
 };
 
-/// A cause lists so many of its seeds.
+/// The maximum number of seeds that are listed for one cause.
 const SEEDS_MAX: usize = 60;
 
-pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &Unmade, verdict: Verdict) -> String {
+pub(super) fn overview(runs: &[LinkedRun<'_>], unmade: &Unmade, verdict: Verdict) -> Markup {
     let records: Vec<&RunRecord> = runs.iter().map(|run| run.record).collect();
-    let nothing = runs.is_empty() && verdict == Verdict::Pass;
-    let mut out = format!(
-        "<div class=bar><a class=home href=\"#top\"><b>Ferret</b> {}</a><span class=search></span><button type=button \
-         id=theme aria-label=\"Switch between dark and light\">Dark</button></div>\n<main class=overview id=top><header \
-         class=\"hero {}\"><h1>{}{}</h1><p class=why>{}</p></header>\n",
-        some(runs.len(), "run"),
-        if nothing { "void" } else { tone(verdict) },
-        if nothing { String::new() } else { badge(verdict) + " " },
-        html(&finding_of(&records, unmade, verdict)),
-        totals(&records) + &html(&missing(unmade))
-    );
-    if !runs.is_empty() {
-        out.push_str(&causes(runs));
-        out.push_str(&warnings(&records));
-        out.push_str(&sweep::matrices(runs));
-        out.push_str(&sweep::coverage(&records));
+    let is_empty = runs.is_empty() && verdict == Verdict::Pass;
+    html! {
+        (layout::bar("#top", html! { (plural(runs.len(), "run")) }, html! { span.search {} }, Markup::default()))
+        main.overview #top {
+            header.hero.(if is_empty { "void" } else { tone(verdict) }) {
+                h1 { @if !is_empty { (badge(verdict)) " " } (heading(&records, unmade, verdict)) }
+                p.why {
+                    (totals(&records))
+                    @if !unmade.runs.is_empty() {
+                        " Skipped: " (plural(unmade.runs.len(), "run")) "; " (unmade.why) "."
+                    }
+                }
+            }
+            @if !runs.is_empty() {
+                (causes(runs))
+                (warnings(&records))
+                (sweep::matrices(runs))
+                (sweep::coverage(&records))
+            }
+        }
     }
-    out.push_str("</main>\n");
-    out
 }
 
-/// Each warning once for each scenario.
-fn warnings(runs: &[&RunRecord]) -> String {
-    let mut out = String::new();
-    for warning in ScenarioWarning::all(runs.iter().copied()) {
-        let _ = writeln!(
-            out,
-            "<article class=\"cause warn\"><h3>{}: {}</h3><p class=why>{}</p></article>",
-            html(&warning.run.scenario.name),
-            html(&warning.title()),
-            html(&sentence(&warning.result.warning_text()))
-        );
+/// Lists each warning once per scenario.
+fn warnings(runs: &[&RunRecord]) -> Markup {
+    let warnings = ScenarioWarning::all(runs.iter().copied());
+    html! {
+        @if !warnings.is_empty() {
+            section #warnings {
+                h2 { "Warnings" }
+                @for warning in warnings {
+                    article.cause.warn {
+                        h3 { (warning.run.scenario.name) ": " (warning.title()) }
+                        p.why { (sentence(&warning.result.warning_text())) }
+                    }
+                }
+            }
+        }
     }
-    if out.is_empty() { out } else { format!("<section id=warnings><h2>Warnings</h2>\n{out}</section>\n") }
 }
 
 /// Runs that failed in the same way.
@@ -60,8 +62,8 @@ struct Cause<'a> {
     runs: Vec<LinkedRun<'a>>,
 }
 
-/// What did not pass, the worst and most frequent first, each with one example in full.
-fn causes(runs: &[LinkedRun<'_>]) -> String {
+/// Groups failed runs by cause, ordered by severity and then frequency. Each cause shows one run in detail.
+fn causes(runs: &[LinkedRun<'_>]) -> Markup {
     let mut causes: Vec<Cause<'_>> = Vec::new();
     for run in runs.iter().filter(|run| run.record.verdict != Verdict::Pass) {
         let key = cause(run.record);
@@ -71,34 +73,30 @@ fn causes(runs: &[LinkedRun<'_>]) -> String {
         }
     }
     if causes.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     causes.sort_by_key(|cause| std::cmp::Reverse((cause.runs[0].record.verdict, cause.runs.len())));
-    let mut out = format!("<section id=causes><h2>Failures by cause: {}</h2>\n", some(causes.len(), "cause"));
-    for (number, cause) in (1..).zip(&causes) {
-        let example = cause.runs[0].record;
-        let reasons = finding::reasons(example);
-        let picture = example
-            .violated()
-            .next()
-            .map_or(String::new(), |invariant| witness::picture(example, &invariant.witness, None));
-        let _ = writeln!(
-            out,
-            "<article class=\"cause {}\" id=cause-{number}><h3>{}{}</h3><p class=times>{} in {}{}</p><p class=why>{}</p>{}\
-             {picture}<p class=seeds>{}</p></article>",
-            tone(example.verdict),
-            badge(example.verdict),
-            html(&title(cause)),
-            some(cause.runs.len(), "run"),
-            html(&scenarios(&cause.runs)),
-            also(&cause.runs),
-            html(&sentence(&reasons[0])),
-            replay(example),
-            chips(&cause.runs)
-        );
+    html! {
+        section #causes {
+            h2 { "Failures by cause: " (plural(causes.len(), "cause")) }
+            @for (index, cause) in causes.iter().enumerate() {
+                @let example = cause.runs[0].record;
+                article.cause.(tone(example.verdict)) id={ "cause-" (index + 1) } {
+                    h3 { (badge(example.verdict)) (title(cause)) }
+                    p.times {
+                        (plural(cause.runs.len(), "run")) " in " (scenarios(&cause.runs))
+                        (other_violations(&cause.runs))
+                    }
+                    p.why { (sentence(&finding::reasons(example)[0])) }
+                    (replay(example))
+                    @if let Some(first) = example.violated().next() {
+                        (witness::diagram(example, &first.witness, None))
+                    }
+                    p.seeds { (chips(&cause.runs)) }
+                }
+            }
+        }
     }
-    out.push_str("</section>\n");
-    out
 }
 
 fn scenarios(runs: &[LinkedRun<'_>]) -> String {
@@ -106,39 +104,33 @@ fn scenarios(runs: &[LinkedRun<'_>]) -> String {
     names.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-fn chips(runs: &[LinkedRun<'_>]) -> String {
-    let mut out = String::new();
-    let alone = runs.iter().all(|run| run.record.scenario.name == runs[0].record.scenario.name);
-    for run in runs.iter().take(SEEDS_MAX) {
-        let name = if alone { String::new() } else { format!("{} ", run.record.scenario.name) };
-        let _ = write!(
-            out,
-            "<a class=\"chip {}\" href=\"{}\" title=\"{}\">{}{}seed {}</a> ",
-            tone(run.record.verdict),
-            html(run.page),
-            html(&finding::headline(run.record)),
-            verdict_icon(run.record.verdict),
-            html(&name),
-            run.record.seed
-        );
+fn chips(runs: &[LinkedRun<'_>]) -> Markup {
+    let single_scenario = runs.iter().all(|run| run.record.scenario.name == runs[0].record.scenario.name);
+    html! {
+        @for LinkedRun { record, page } in runs.iter().take(SEEDS_MAX) {
+            a.chip.(tone(record.verdict)) href=(page) title=(finding::headline(record)) {
+                (verdict_icon(record.verdict))
+                @if !single_scenario { (record.scenario.name) " " }
+                "seed " (record.seed)
+            }
+            " "
+        }
+        @if let Some(more) = excess(runs.len(), SEEDS_MAX) { "and " (count(more)) " more" }
     }
-    if let Some(more) = runs.len().checked_sub(SEEDS_MAX).filter(|more| *more > 0) {
-        let _ = write!(out, "and {} more", count(more as u64));
-    }
-    out
 }
 
-pub(super) fn replay(run: &RunRecord) -> String {
-    format!(
-        "<div class=replay><span class=label>{again}</span><code>{replay}</code><button type=button \
-         data-copy=\"{replay}\">Copy</button></div>",
-        again = run.replay_label(),
-        replay = html(&run.replay)
-    )
+pub(super) fn replay(run: &RunRecord) -> Markup {
+    html! {
+        div.replay {
+            span.label { (run.replay_label()) }
+            code { (run.replay) }
+            button type="button" data-copy=(run.replay) { "Copy" }
+        }
+    }
 }
 
-/// What failures have in common when their cause does: the first invariant that is violated (the others mostly follow
-/// from it), or else the sentence without its numbers.
+/// The grouping key of a failure: the first violated invariant, or else the first reason with its numbers masked.
+/// Further violations are ignored, because they usually follow from the first.
 fn cause(run: &RunRecord) -> String {
     if let Some(first) = run.violated().next() {
         return format!("{:?} {}", run.verdict, first.name);
@@ -154,20 +146,16 @@ fn cause(run: &RunRecord) -> String {
     format!("{:?} {words}", run.verdict)
 }
 
-/// What else was violated in some of the runs.
-fn also(runs: &[LinkedRun<'_>]) -> String {
+/// The invariants that were violated besides the first, each with its number of runs.
+fn other_violations(runs: &[LinkedRun<'_>]) -> Markup {
     let mut times: BTreeMap<&str, usize> = BTreeMap::new();
     for name in runs.iter().flat_map(|run| run.record.violated().skip(1)).map(|result| result.name.as_str()) {
         *times.entry(name).or_default() += 1;
     }
-    if times.is_empty() {
-        return String::new();
-    }
-    let named: Vec<String> = times.iter().map(|(name, times)| format!("{} ({times})", html(name))).collect();
-    format!(" · violated with it: {}", named.join(", "))
+    let labels = times.iter().map(|(name, times)| format!("{name} ({times})"));
+    html! { @if !times.is_empty() { " · also violated: " (join(labels, ", ")) } }
 }
 
-/// One line for what the runs have in common.
 fn title(cause: &Cause<'_>) -> String {
     let example = cause.runs[0].record;
     match example.violated().next() {
@@ -176,25 +164,18 @@ fn title(cause: &Cause<'_>) -> String {
     }
 }
 
-/// The page's title without the word that the badge already says.
-fn finding_of(runs: &[&RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
+/// The page title without the verdict, which the badge shows.
+fn heading(runs: &[&RunRecord], unmade: &Unmade, verdict: Verdict) -> String {
     let text = finding::overall(runs, unmade, verdict);
     match text.split_once(": ") {
-        Some((_, rest)) => sentence_start(rest),
+        Some((_, rest)) => capitalize(rest),
         None => text,
-    }
-}
-
-fn missing(unmade: &Unmade) -> String {
-    match unmade.runs.len() {
-        0 => String::new(),
-        runs => format!(" Not made: {}; {}.", some(runs, "run"), unmade.why),
     }
 }
 
 fn totals(runs: &[&RunRecord]) -> String {
     if runs.is_empty() {
-        return "No run was made, so nothing is known.".to_owned();
+        return "There are no results.".to_owned();
     }
     let sum = |value: fn(&RunRecord) -> f64| {
         runs.iter().map(|run| value(run)).filter(|v| v.is_finite()).fold(0.0, |sum, one| sum + one)
@@ -212,16 +193,16 @@ fn totals(runs: &[&RunRecord]) -> String {
     };
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
     format!(
-        "{} over {}: {} messages published and {} confirmed through {}, {took}.",
-        sentence_start(&some(scenarios.len(), "scenario")),
-        some(runs.len(), "run"),
+        "{} over {}: {} messages published and {} confirmed under {}, {took}.",
+        capitalize(&plural(scenarios.len(), "scenario")),
+        plural(runs.len(), "run"),
         count(published),
         count(confirmed),
-        some(faults, "fault"),
+        plural(faults, "fault"),
     )
 }
 
-fn sentence_start(text: &str) -> String {
+fn capitalize(text: &str) -> String {
     let mut characters = text.chars();
     characters.next().map_or(String::new(), |c| c.to_uppercase().chain(characters).collect())
 }

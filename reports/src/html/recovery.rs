@@ -1,33 +1,32 @@
-//! When a queue confirmed nothing although its publishers waited, and how long after each fault's end it did again.
+//! The tables of outages (publishers waited and a queue confirmed nothing) and of recovery times after faults.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
+use super::{column, fault_id, join, number_column, time_link};
 use crate::{
-    Attempt, EventLog, Outcome, Recovery, RunRecord, Service, Silence,
-    availability::SILENCE_MIN_NS,
-    escape::html,
+    Attempt, EventLog, FaultRecord, Outcome, Recovery, RunRecord, Service, Silence,
+    availability::OUTAGE_MIN_NS,
     quantity::{duration, instant},
 };
 
-/// Only the longest silences are listed.
-const SILENCES_MAX: usize = 8;
-/// A silence is worth a line from so many times the usual confirm latency on.
-const SILENCE_LATENCIES: u64 = 5;
+/// The row limit of the outage table, which keeps the longest.
+const OUTAGES_MAX: usize = 8;
+/// An outage is shown only if it lasts at least this multiple of the median confirm latency.
+const OUTAGE_LATENCY_FACTOR: u64 = 5;
 
-/// A silence of one queue.
 #[derive(Clone, Copy)]
-pub(super) struct QueueSilence {
+pub(super) struct QueueOutage {
     pub(super) queue: u32,
-    pub(super) silence: Silence,
+    pub(super) span: Silence,
 }
 
-impl QueueSilence {
+impl QueueOutage {
     fn length(self) -> u64 {
-        self.silence.to_ns - self.silence.from_ns
+        self.span.to_ns - self.span.from_ns
     }
 }
 
-/// The rule is that of the thresholds.
+/// Computes availability with the definition that thresholds use.
 fn service(run: &RunRecord, log: &EventLog) -> Service {
     if let Some(gaps) = &log.gaps {
         return gaps.service.clone();
@@ -41,123 +40,135 @@ fn service(run: &RunRecord, log: &EventLog) -> Service {
     Service::new(attempts, connected, run.timeline.load_stopped_ns, run.timeline.end_ns)
 }
 
-/// The silences that the picture shows, in order of time: those that are worth a line and not within another queue's.
-pub(super) fn silences(run: &RunRecord, log: &EventLog) -> Vec<QueueSilence> {
-    let mut silences = worth_a_line(run, &service(run, log));
-    silences.sort_by_key(|one| (one.silence.from_ns, std::cmp::Reverse(one.silence.to_ns)));
+/// The significant outages for the timeline, in time order. One that lies within another queue's outage is omitted.
+pub(super) fn outages(run: &RunRecord, log: &EventLog) -> Vec<QueueOutage> {
+    let mut outages = significant_outages(run, &service(run, log));
+    outages.sort_by_key(|outage| (outage.span.from_ns, std::cmp::Reverse(outage.span.to_ns)));
     let mut shown_until = 0;
-    silences.retain(|one| {
-        let longer = one.silence.to_ns > shown_until;
-        shown_until = shown_until.max(one.silence.to_ns);
+    outages.retain(|outage| {
+        let longer = outage.span.to_ns > shown_until;
+        shown_until = shown_until.max(outage.span.to_ns);
         longer
     });
-    silences
+    outages
 }
 
-fn worth_a_line(run: &RunRecord, service: &Service) -> Vec<QueueSilence> {
-    let usual = run.latency.confirm.map_or(0, |confirm| confirm.p50_ns);
-    let least = SILENCE_MIN_NS.max(usual.saturating_mul(SILENCE_LATENCIES));
-    let of = |queue, silences: &[Silence]| {
-        silences.iter().map(|silence| QueueSilence { queue, silence: *silence }).collect::<Vec<_>>()
-    };
-    let all = service.queues().flat_map(|(queue, one)| of(queue, &one.silences));
-    let mut long: Vec<QueueSilence> = all.filter(|silence| silence.length() >= least).collect();
-    long.sort_by_key(|one| (one.silence.from_ns, one.queue));
+fn significant_outages(run: &RunRecord, service: &Service) -> Vec<QueueOutage> {
+    let median = run.latency.confirm.map_or(0, |confirm| confirm.p50_ns);
+    let min = OUTAGE_MIN_NS.max(median.saturating_mul(OUTAGE_LATENCY_FACTOR));
+    let of =
+        |queue, outages: &[Silence]| outages.iter().map(|span| QueueOutage { queue, span: *span }).collect::<Vec<_>>();
+    let all = service.queues().flat_map(|(queue, availability)| of(queue, &availability.silences));
+    let mut long: Vec<QueueOutage> = all.filter(|outage| outage.length() >= min).collect();
+    long.sort_by_key(|outage| (outage.span.from_ns, outage.queue));
     long
 }
 
-pub(super) fn table(run: &RunRecord, log: &EventLog, number: usize) -> String {
+pub(super) fn table(run: &RunRecord, log: &EventLog, number: usize) -> Markup {
     if !log.publishes.iter().any(|publish| matches!(publish.outcome, Some((Outcome::Confirmed, _)))) {
-        return String::new();
+        return Markup::default();
     }
     let service = service(run, log);
-    let mut longest = worth_a_line(run, &service);
-    longest.sort_by_key(|silence| std::cmp::Reverse(silence.length()));
-    longest.truncate(SILENCES_MAX);
-    longest.sort_by_key(|silence| (silence.silence.from_ns, silence.queue));
-    let mut out = String::from("<div class=columns><section id=silences>");
-    if longest.is_empty() {
-        out.push_str("<h3>Always available</h3><p class=caption>Publishers never waited long without a confirm.</p>");
-    } else {
-        out.push_str(
-            "<h3>Unavailable: a queue's publishers waited, nothing was confirmed</h3><div class=scroll><table><thead><tr><th \
-             scope=col>Queue</th><th scope=col class=r>From</th><th scope=col class=r>To</th><th scope=col class=r>For</th><th scope=col>During</th></tr></thead><tbody>",
-        );
-        for one in &longest {
-            let silence = &one.silence;
-            let _ = write!(
-                out,
-                "<tr><td>{}</td><td class=r><a href=\"#at={}\">{}</a></td><td class=r>{}</td><td class=r><b>{}</b></td><td>{}</td></tr>",
-                name(log, one.queue),
-                silence.from_ns,
-                instant(silence.from_ns),
-                instant(silence.to_ns),
-                duration(one.length()),
-                faults_within(run, silence, number)
-            );
+    let mut longest = significant_outages(run, &service);
+    longest.sort_by_key(|outage| std::cmp::Reverse(outage.length()));
+    longest.truncate(OUTAGES_MAX);
+    longest.sort_by_key(|outage| (outage.span.from_ns, outage.queue));
+    html! {
+        div.columns {
+            section #silences { (outage_table(run, log, &longest, number)) }
+            section #recoveries { (recovery_table(run, log, &service, number)) }
         }
-        out.push_str("</tbody></table></div>");
     }
-    out.push_str("</section><section id=recoveries>");
-    recoveries(&mut out, run, (log, &service), number);
-    out.push_str("</section></div>\n");
-    out
 }
 
-fn name(log: &EventLog, queue: u32) -> String {
-    log.queues.get(queue as usize).map_or_else(String::new, |queue| html(queue))
-}
-
-/// From the end of each fault to the next confirm, of the queue that took the longest.
-fn recoveries(out: &mut String, run: &RunRecord, (log, service): (&EventLog, &Service), number: usize) {
-    let ended: Vec<_> =
-        (1..).zip(&run.faults).filter_map(|(place, fault)| Some((place, fault, fault.ended_ns?))).collect();
-    if ended.is_empty() {
-        out.push_str("<h3>No fault ended during the run</h3>");
-        return;
+fn outage_table(run: &RunRecord, log: &EventLog, outages: &[QueueOutage], number: usize) -> Markup {
+    if outages.is_empty() {
+        return html! { h3 { "Always available" } p.caption { "Publishers never waited long without a confirm." } };
     }
-    out.push_str(
-        "<h3>Recovery: from a fault's end to the next confirm</h3><div class=\"scroll tall\"><table><thead><tr><th \
-         scope=col>Fault</th><th scope=col class=r>Ended</th><th scope=col>Slowest queue</th><th scope=col \
-         class=r>Recovery</th></tr></thead><tbody>",
-    );
-    let moments: Vec<u64> = ended.iter().map(|(.., at)| *at).collect();
-    let queues: Vec<(u32, Vec<Recovery>)> =
-        service.queues().map(|(queue, one)| (queue, one.recoveries(&moments))).collect();
-    for (index, (place, fault, ended)) in ended.into_iter().enumerate() {
-        let faint = |text: &str| format!("<span class=faint>{text}</span>");
-        let of_fault = queues.iter().map(|(queue, recoveries)| (*queue, recoveries[index]));
-        let slowest = of_fault.rev().max_by_key(|(_, recovery)| recovery.rank());
-        let (queue, took) = match slowest {
-            Some((queue, Recovery::Took(took))) => (name(log, queue), format!("<b>{}</b>", duration(took))),
-            Some((_, Recovery::NotWithin(0))) | None => (String::new(), faint("nobody waited")),
-            Some((queue, Recovery::NotWithin(waited))) => {
-                (name(log, queue), format!("<b>not recovered</b> {} later, when the load ended", duration(waited)))
+    html! {
+        h3 { "Unavailable: a queue's publishers waited, nothing was confirmed" }
+        div.scroll { table {
+            thead { tr {
+                (column("Queue")) (number_column("From")) (number_column("To")) (number_column("Duration"))
+                (column("Faults"))
+            } }
+            tbody {
+                @for outage in outages {
+                    tr {
+                        td { (queue_name(log, outage.queue)) }
+                        td.r { (time_link(outage.span.from_ns)) }
+                        td.r { (instant(outage.span.to_ns)) }
+                        td.r { b { (duration(outage.length())) } }
+                        td { (overlapping_faults(run, &outage.span, number)) }
+                    }
+                }
             }
-            Some((_, Recovery::Overtaken)) => (String::new(), faint("no confirm before another fault's end")),
-            Some((_, Recovery::AfterLoad)) => (String::new(), faint("after the load")),
-        };
-        let _ = write!(
-            out,
-            "<tr><td>{} {}</td><td class=r>{}</td><td>{queue}</td><td class=r>{took}</td></tr>",
-            step(place, fault, number),
-            html(&fault.kind),
-            instant(ended)
-        );
+        } }
     }
-    out.push_str("</tbody></table></div>");
 }
 
-fn faults_within(run: &RunRecord, silence: &Silence, number: usize) -> String {
+fn queue_name(log: &EventLog, queue: u32) -> &str {
+    log.queues.get(queue as usize).map_or("", String::as_str)
+}
+
+/// For each fault, the time from its end to the next confirm of the slowest queue.
+fn recovery_table(run: &RunRecord, log: &EventLog, service: &Service, number: usize) -> Markup {
+    let ended: Vec<_> =
+        (1..).zip(&run.faults).filter_map(|(position, fault)| Some((position, fault, fault.ended_ns?))).collect();
+    if ended.is_empty() {
+        return html! { h3 { "No fault ended during the run" } };
+    }
+    let end_times: Vec<u64> = ended.iter().map(|(.., at)| *at).collect();
+    let queues: Vec<(u32, Vec<Recovery>)> =
+        service.queues().map(|(queue, availability)| (queue, availability.recoveries(&end_times))).collect();
+    let slowest = |index: usize| {
+        let of_fault = queues.iter().map(|(queue, recoveries)| (*queue, recoveries[index]));
+        of_fault.rev().max_by_key(|(_, recovery)| recovery.rank())
+    };
+    html! {
+        h3 { "Recovery: from a fault's end to the next confirm" }
+        div.scroll.tall { table {
+            thead { tr {
+                (column("Fault")) (number_column("Ended")) (column("Slowest queue")) (number_column("Recovery"))
+            } }
+            tbody {
+                @for (index, (position, fault, ended_ns)) in ended.into_iter().enumerate() {
+                    tr {
+                        td { (fault_link(position, fault, number)) }
+                        td.r { (instant(ended_ns)) }
+                        (recovery_cells(log, slowest(index)))
+                    }
+                }
+            }
+        } }
+    }
+}
+
+fn recovery_cells(log: &EventLog, slowest: Option<(u32, Recovery)>) -> Markup {
+    let unmeasured = |reason: &str| html! { td {} td.r { span.faint { (reason) } } };
+    match slowest {
+        Some((queue, Recovery::Took(took))) => {
+            html! { td { (queue_name(log, queue)) } td.r { b { (duration(took)) } } }
+        }
+        Some((_, Recovery::NotWithin(0))) | None => unmeasured("no publisher was waiting"),
+        Some((queue, Recovery::NotWithin(waited))) => html! {
+            td { (queue_name(log, queue)) }
+            td.r { b { "not recovered" } " " (duration(waited)) " later, when the load ended" }
+        },
+        Some((_, Recovery::Overtaken)) => unmeasured("no confirm before another fault's end"),
+        Some((_, Recovery::AfterLoad)) => unmeasured("after the load"),
+    }
+}
+
+fn overlapping_faults(run: &RunRecord, span: &Silence, number: usize) -> Markup {
     let overlapping = (1..).zip(&run.faults).filter(|(_, fault)| {
         let ended = fault.ended_ns.unwrap_or(u64::MAX);
-        fault.began_ns.is_some_and(|began| began <= silence.to_ns) && ended >= silence.from_ns
+        fault.began_ns.is_some_and(|began| began <= span.to_ns) && ended >= span.from_ns
     });
-    let named: Vec<String> =
-        overlapping.map(|(place, fault)| format!("{} {}", step(place, fault, number), html(&fault.kind))).collect();
-    if named.is_empty() { "<span class=faint>no fault</span>".to_owned() } else { named.join(", ") }
+    let links: Vec<Markup> = overlapping.map(|(position, fault)| fault_link(position, fault, number)).collect();
+    html! { @if links.is_empty() { span.faint { "no fault" } } @else { (join(links, ", ")) } }
 }
 
-fn step(place: usize, fault: &crate::FaultRecord, number: usize) -> String {
-    format!("<a class=number href=\"#run-{number}-fault-{place}\">{step}</a>", step = fault.step)
+fn fault_link(position: usize, fault: &FaultRecord, number: usize) -> Markup {
+    html! { a.number href={ "#" (fault_id(number, position)) } { (fault.step) } " " (fault.kind) }
 }

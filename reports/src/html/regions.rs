@@ -1,16 +1,19 @@
-//! What of a run's page comes from its events stands between marks, so that a new verdict does not need them again.
+//! Markers around the parts of a run's page that are rendered from events. With them, a page can be updated for a new
+//! verdict without the event log.
 //!
-//! Nothing from outside can forge a mark: no text on a page keeps its `<`.
+//! Untrusted text cannot forge a marker, because `<` is always escaped.
+
+use maud::{Markup, PreEscaped, Render, html};
 
 const BEGIN: &str = "<!--events-->";
 const END: &str = "<!--/events-->";
 
-/// Markup that comes from the events.
-pub(super) fn region(markup: &str) -> String {
-    format!("{BEGIN}{markup}{END}")
+/// Encloses `content` in markers.
+pub(super) fn region(content: impl Render) -> Markup {
+    html! { (PreEscaped(BEGIN)) (content) (PreEscaped(END)) }
 }
 
-/// `fresh` with the regions of `old`; `None` if the two do not have equally many.
+/// Copies the regions of `old` into `fresh`. Returns `None` if the pages have different numbers of regions.
 pub(super) fn refill(fresh: &str, old: &str) -> Option<String> {
     let mut out = String::with_capacity(old.len() + 1024);
     let (mut fresh, mut old) = (fresh, old);
@@ -21,7 +24,7 @@ pub(super) fn refill(fresh: &str, old: &str) -> Option<String> {
         let (_, rest) = old.split_once(BEGIN)?;
         let (kept, rest) = rest.split_once(END)?;
         old = rest;
-        out.push_str(&region(kept));
+        out.extend([BEGIN, kept, END]);
     }
     out.push_str(fresh);
     (!old.contains(BEGIN)).then_some(out)
@@ -32,16 +35,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn regions_keep_what_they_had_and_the_rest_is_new() {
-        let old = format!("old {} middle {} end", region("one"), region("two"));
-        let fresh = format!("new {} centre {} last", region(""), region(""));
-        let expected = format!("new {} centre {} last", region("one"), region("two"));
-        assert_eq!(refill(&fresh, &old), Some(expected));
+    fn regions_come_from_the_old_page_and_the_rest_from_the_new() {
+        let old = html! { "old" (region("one")) "middle" (region("two")) "end" };
+        let fresh = html! { "new" (region("")) "centre" (region("")) "last" };
+        let expected = html! { "new" (region("one")) "centre" (region("two")) "last" };
+        assert_eq!(refill(&fresh.0, &old.0), Some(expected.0));
     }
 
     #[test]
     fn another_kind_of_page_is_not_refilled() {
-        assert_eq!(refill(&region(""), "nothing"), None);
-        assert_eq!(refill("nothing", &region("")), None);
+        assert_eq!(refill(&region("").0, "nothing"), None);
+        assert_eq!(refill("nothing", &region("").0), None);
     }
 }

@@ -1,68 +1,66 @@
-//! The page of one run: verdict, witness, timeline, invariants, numbers, scenario.
+//! The page of one run: verdict, witness, timeline, invariants, statistics and scenario.
 
-use std::fmt::Write;
-
+use maud::{Markup, PreEscaped, html};
 use serde_json::json;
 
 use super::{
-    badge, checked, frame, losses, outcomes, overview, recovery, regions::region, result_icon, result_tone,
-    standstills, tables, tone, witness,
+    badge, join, layout, losses, outcomes, overview, recovery, regions::region, result_icon, result_tone, stalls,
+    tables, tone, witness,
 };
 use crate::{
-    EventLog, Gaps, InvariantVerdict, Quantiles, RunRecord,
-    escape::{html, json_in_script},
+    EventLog, Gaps, InvariantResult, InvariantVerdict, Quantiles, RunRecord,
+    escape::json_in_script,
     events::Packed,
     finding,
     quantity::{count, duration, instant_short, seconds, speed},
 };
 
-/// The run's number in the ids of its page.
+/// The run number in element ids, such as `run-1-fault-2`.
 const NUMBER: usize = 1;
 
-/// What of the page comes from the events.
+/// The parts of the page that are rendered from the event log.
 #[derive(Default)]
 pub(super) struct Events {
-    pub(super) losses: String,
-    outcomes: String,
-    recovery: String,
-    data: String,
+    pub(super) losses: Markup,
+    outcomes: Markup,
+    recovery: Markup,
+    data: Markup,
 }
 
 impl Events {
     pub(super) fn of(run: &RunRecord, log: &EventLog) -> Self {
         let packed = Packed::new(log);
-        let silences: Vec<_> = recovery::silences(run, log)
+        let outages: Vec<_> = recovery::outages(run, log)
             .iter()
-            .map(|one| json!([one.silence.from_ns, one.silence.to_ns, log.queues.get(one.queue as usize)]))
+            .map(|outage| json!([outage.span.from_ns, outage.span.to_ns, log.queues.get(outage.queue as usize)]))
             .collect();
         let mut layout = packed.layout;
-        layout["silences"] = json!(silences);
+        layout["silences"] = json!(outages);
         if let Some(gaps) = &log.gaps {
-            layout["gaps"] = coarse(run, gaps);
+            layout["gaps"] = pruned_summary(run, gaps);
         }
         Self {
             losses: losses::map(run, log),
-            outcomes: outcomes::ledger(run, log),
+            outcomes: outcomes::table(run, log),
             recovery: recovery::table(run, log, NUMBER),
-            data: format!(
-                "<script type=\"application/json\" id=layout>{}</script>\n<script type=\"text/plain\" id=events>{}</script>",
-                json_in_script(&layout),
-                packed.data
-            ),
+            data: html! {
+                script #layout type="application/json" { (json_in_script(&layout)) }
+                script #events type="text/plain" { (packed.data) }
+            },
         }
     }
 }
 
-/// What the charts show of the time with gaps, bucket by bucket.
-fn coarse(run: &RunRecord, gaps: &Gaps) -> serde_json::Value {
-    let three = |of: &Option<Quantiles>| of.map(|of| [of.p50_ns, of.p99_ns, of.max_ns]);
+/// Per-bucket chart data for the period in which events were pruned.
+fn pruned_summary(run: &RunRecord, gaps: &Gaps) -> serde_json::Value {
+    let quantiles = |of: &Option<Quantiles>| of.map(|of| [of.p50_ns, of.p99_ns, of.max_ns]);
     let buckets = || run.latency.buckets.iter();
     let objection =
-        gaps.objection.as_ref().map(|why| sentence(&format!(" For a while it could forget nothing: {why}")));
-    let words = format!(
-        "This run is long. Up to {}, the page lacks {} events of messages that were received and settled, and of old \
-         log entries. All of them were judged and counted. There, charts are drawn in steps of {}, and what is pale \
-         shows only the events that are left. With --hold all, a page has every event.{}",
+        gaps.objection.as_ref().map(|why| sentence(&format!(" Pruning was suspended for part of the run: {why}")));
+    let caption = format!(
+        "This run is long. Up to {}, the page omits {} events of settled messages and old log entries. All of them \
+         were checked and counted. In that period, charts use steps of {}, and pale areas show only the remaining \
+         events. Run with --hold all to keep every event.{}",
         instant_short(gaps.until_ns),
         count(gaps.events),
         duration(run.latency.bucket_ns),
@@ -72,171 +70,165 @@ fn coarse(run: &RunRecord, gaps: &Gaps) -> serde_json::Value {
         "until": gaps.until_ns,
         "every": run.latency.bucket_ns,
         "counts": buckets().map(|it| [it.published, it.confirmed, it.delivered]).collect::<Vec<_>>(),
-        "confirms": buckets().map(|it| three(&it.confirm)).collect::<Vec<_>>(),
-        "deliveries": gaps.deliveries.iter().map(three).collect::<Vec<_>>(),
+        "confirms": buckets().map(|it| quantiles(&it.confirm)).collect::<Vec<_>>(),
+        "deliveries": gaps.deliveries.iter().map(quantiles).collect::<Vec<_>>(),
         "depths": gaps.depths,
-        "words": words,
+        "words": caption,
     })
 }
 
-/// The body of the page.
-pub(super) fn alone(run: &RunRecord, events: &Events) -> String {
-    let mut out = format!(
-        "{bar}<main class=run id=top><header class=\"hero {tone}\"><h1>{badge} {headline}</h1>{why}</header>\n",
-        bar = bar(run),
-        tone = tone(run.verdict),
-        badge = badge(run.verdict),
-        headline = html(&sentence_case(&finding::headline(run))),
-        why = why(run),
-    );
-    out.push_str(&identity(run));
-    out.push_str(&witness::witnesses(run, NUMBER));
-    out.push_str("<section id=life class=life hidden aria-live=polite></section>\n");
-    // Real processes live in real time.
-    let timeline = TIMELINE.replace(", in virtual time", if run.broker.is_some() { "" } else { ", in virtual time" });
-    let _ = writeln!(out, "{timeline}<p class=caption>{}</p></section>", phases_in_words(run));
-    out.push_str(&tables::faults(run, NUMBER));
-    out.push_str(&tables::chaos(run));
-    out.push_str(&region(&events.losses));
-    out.push_str(&region(&events.outcomes));
-    out.push_str(&region(&events.recovery));
-    out.push_str(&standstills::table(run));
-    out.push_str(&invariants(run, NUMBER));
-    let _ = writeln!(
-        out,
-        "<div class=columns><div>{}{}{}</div><div>{}{}</div></div>",
-        tables::quantiles(run),
-        tables::messages(run),
-        tables::growth(run),
-        tables::thresholds(run),
-        tables::sometimes(run),
-    );
-    out.push_str(&tables::scenario(run, NUMBER));
-    out.push_str("</main>\n");
-    let _ = write!(
-        out,
-        "<script type=\"application/json\" id=record>{}</script>\n{}\n",
-        json_in_script(&lanes(run)),
-        region(&events.data)
-    );
-    out
-}
-
-/// What stays in sight: which run this is, and the way to any message.
-fn bar(run: &RunRecord) -> String {
-    let title = format!("{} <span class=seed>seed {}</span>", html(&run.scenario.name), run.seed);
-    let first = run.timeline.clients.first();
-    let search = format!(
-        "<div class=search><input id=search type=search autocomplete=off spellcheck=false placeholder=\"Find a message, \
-         e.g. {}\" aria-label=\"Find a message by its name, or a time such as 14.2s\" disabled><kbd>/</kbd><ul id=found \
-         role=listbox hidden></ul></div>",
-        html(&first.map_or("pub-1/1".to_owned(), |client| format!("{}/1", client.name)))
-    );
-    let help = "<button type=button id=help aria-label=\"Keyboard shortcuts\">?</button>";
-    frame::bar("#top", &title, &search, help)
-}
-
-/// The script fills it.
-const TIMELINE: &str = "<section id=timeline class=timeline aria-label=\"Timeline of the run\" tabindex=0><div \
-    class=tools><h3>What happened, in virtual time</h3><output id=span></output><span class=buttons><button type=button \
-    data-do=in aria-label=\"Zoom in\">+</button><button type=button data-do=out aria-label=\"Zoom out\">−</button><button \
-    type=button data-do=fit>Whole run</button><button type=button data-do=links>All links</button></span></div><div \
-    class=overview-strip></div><div id=panels class=panels><p class=waiting id=waiting>Unpacking the events…</p></div><noscript><p class=waiting>The lanes and \
-    charts are drawn by this page's own script, which is switched off. Everything else is here.</p></noscript>";
-
-fn why(run: &RunRecord) -> String {
-    let mut reasons = finding::reasons(run);
-    // What the witnesses say anyway need not be said twice.
-    let told = |reason: &String| {
-        let explanations = run.invariants.iter().filter(|invariant| witness::has_one(invariant));
-        explanations.filter_map(|invariant| invariant.explanation.as_ref()).any(|told| reason.contains(told))
-    };
-    let mut place = 0;
-    reasons.retain(|reason| {
-        place += 1;
-        place == 1 || !told(reason)
-    });
-    let mut out = String::new();
-    if let Some((first, rest)) = reasons.split_first() {
-        let _ = write!(out, "<p class=why>{}</p>", html(&sentence(first)));
-        if !rest.is_empty() {
-            out.push_str("<ul class=more>");
-            for reason in rest {
-                let _ = write!(out, "<li>{}</li>", html(&sentence(reason)));
+pub(super) fn body(run: &RunRecord, events: &Events) -> Markup {
+    html! {
+        (bar(run))
+        main.run #top {
+            header.hero.(tone(run.verdict)) {
+                h1 { (badge(run.verdict)) " " (sentence_case(&finding::headline(run))) }
+                (reasons(run))
             }
-            out.push_str("</ul>");
+            (identity(run))
+            (witness::witnesses(run, NUMBER))
+            section.life #life hidden aria-live="polite" {}
+            (timeline(run))
+            (tables::faults(run, NUMBER))
+            (tables::chaos(run))
+            (region(&events.losses))
+            (region(&events.outcomes))
+            (region(&events.recovery))
+            (stalls::table(run))
+            (invariants(run))
+            div.columns {
+                div { (tables::quantiles(run)) (tables::messages(run)) (tables::growth(run)) }
+                div { (tables::thresholds(run)) (tables::sometimes(run)) }
+            }
+            (tables::scenario(run, NUMBER))
         }
+        // The browser tests search the file for `id=record>`, and maud always quotes attributes.
+        (PreEscaped("<script type=\"application/json\" id=record>"))
+        (json_in_script(&lanes(run)))
+        (PreEscaped("</script>"))
+        (region(&events.data))
     }
-    out
 }
 
-/// What was run, and the line that runs it again.
-fn identity(run: &RunRecord) -> String {
-    let sabotage = run.sabotage.as_ref().map_or(String::new(), |name| {
-        format!("<div class=sabotage><dt>Planted bug</dt><dd><code>{}</code></dd></div>", html(name))
-    });
-    let ran = match &run.broker {
-        Some(broker) => format!(
-            "<div><dt>Broker</dt><dd>{}</dd></div><div><dt>Took</dt><dd>{}</dd></div>",
-            html(broker),
-            seconds(run.wall_seconds)
-        ),
-        None => {
-            let ratio = speed(run.virtual_seconds, run.wall_seconds).map(|ratio| format!(" ({ratio})"));
-            format!(
-                "<div><dt>Simulated</dt><dd>{} in {}{}</dd></div><div><dt>Trace hash</dt>\
-                 <dd><code title=\"over {} events\">{}</code></dd></div>",
-                seconds(run.virtual_seconds),
-                seconds(run.wall_seconds),
-                ratio.unwrap_or_default(),
-                count(run.trace_events),
-                html(&run.trace_hash),
-            )
+/// The top bar, with the scenario, the seed and the message search.
+fn bar(run: &RunRecord) -> Markup {
+    let title = html! { (run.scenario.name) " " span.seed { "seed " (run.seed) } };
+    let client = run.timeline.clients.first().map_or("pub-1", |client| &client.name);
+    let search = html! {
+        div.search {
+            input #search type="search" autocomplete="off" spellcheck="false"
+                placeholder={ "Find a message, e.g. " (client) "/1" }
+                aria-label="Find a message by its name, or a time such as 14.2s" disabled;
+            kbd { "/" }
+            ul #found role="listbox" hidden {}
         }
     };
-    format!(
-        "<section class=identity><dl><div><dt>Scenario</dt><dd>{name}</dd></div><div><dt>Seed</dt><dd>{seed}</dd></div>\
-         {sabotage}{ran}</dl>{replay}</section>\n",
-        name = html(&run.scenario.name),
-        seed = run.seed,
-        replay = overview::replay(run),
-    )
+    let help = html! { button #help type="button" aria-label="Keyboard shortcuts" { "?" } };
+    layout::bar("#top", title, search, help)
 }
 
-fn invariants(run: &RunRecord, number: usize) -> String {
-    if run.invariants.is_empty() {
-        return "<section><h3>No invariant was checked</h3></section>\n".to_owned();
+/// The timeline's controls, and the containers that the script draws into.
+fn timeline(run: &RunRecord) -> Markup {
+    html! {
+        section.timeline #timeline aria-label="Timeline of the run" tabindex="0" {
+            div.tools {
+                h3 { "Timeline" @if run.broker.is_none() { ", in virtual time" } }
+                output #span {}
+                span.buttons {
+                    button type="button" data-do="in" aria-label="Zoom in" { "+" }
+                    button type="button" data-do="out" aria-label="Zoom out" { "−" }
+                    button type="button" data-do="fit" { "Whole run" }
+                    button type="button" data-do="links" { "All links" }
+                }
+            }
+            div.overview-strip {}
+            div.panels #panels { p.waiting #waiting { "Unpacking the events…" } }
+            noscript { p.waiting { "Enable JavaScript to see the lanes and charts." } }
+            p.caption { (describe_phases(run)) }
+        }
     }
-    let mut out = format!("<section><h3>{}</h3>\n<ul class=invariants>", invariants_title(run));
-    for invariant in finding::by_urgency(&run.invariants) {
-        let tone = result_tone(invariant);
-        let name = if witness::has_one(invariant) {
-            format!("<a href=\"#{}\">{}</a>", html(&witness::anchor(invariant, number)), html(&invariant.name))
-        } else {
-            html(&invariant.name)
-        };
-        // Records of earlier versions have none.
-        let promise = match invariant.promise.as_str() {
-            "" => String::new(),
-            promise => format!("<p>{}</p>", html(&sentence_case(promise))),
-        };
-        let amount = if invariant.verdict == InvariantVerdict::Vacuous {
-            "nothing to check".to_owned()
-        } else {
-            checked(invariant.checked, &invariant.unit)
-        };
-        let optional = if invariant.required { "" } else { " · not required" };
-        let _ = write!(
-            out,
-            "<li class={tone}><span class=mark>{icon}{word}</span><div><h4>{name}</h4>{promise}<p \
-             class=checked>{amount}{optional}</p>{such}</div></li>",
-            icon = result_icon(invariant),
-            word = invariant.word(),
-            such = if witness::has_one(invariant) { String::new() } else { witness::in_a_line(invariant) },
-        );
+}
+
+/// The first reason for the verdict, and any others that no witness repeats.
+fn reasons(run: &RunRecord) -> Markup {
+    let reasons = finding::reasons(run);
+    let in_witness = |reason: &str| {
+        let shown = run.invariants.iter().filter(|invariant| witness::has_section(invariant));
+        shown.filter_map(|invariant| invariant.explanation.as_ref()).any(|explanation| reason.contains(explanation))
+    };
+    let others: Vec<&String> = reasons.iter().skip(1).filter(|reason| !in_witness(reason)).collect();
+    html! {
+        @if let Some(first) = reasons.first() { p.why { (sentence(first)) } }
+        @if !others.is_empty() { ul.more { @for reason in others { li { (sentence(reason)) } } } }
     }
-    out.push_str("</ul></section>\n");
-    out
+}
+
+/// The parameters of the run and its replay command.
+fn identity(run: &RunRecord) -> Markup {
+    html! {
+        section.identity {
+            dl {
+                div { dt { "Scenario" } dd { (run.scenario.name) } }
+                div { dt { "Seed" } dd { (run.seed) } }
+                @if let Some(bug) = &run.sabotage { div.sabotage { dt { "Planted bug" } dd { code { (bug) } } } }
+                @if let Some(broker) = &run.broker {
+                    div { dt { "Broker" } dd { (broker) } }
+                    div { dt { "Duration" } dd { (seconds(run.wall_seconds)) } }
+                } @else {
+                    div {
+                        dt { "Simulated" }
+                        dd {
+                            (seconds(run.virtual_seconds)) " in " (seconds(run.wall_seconds))
+                            @if let Some(ratio) = speed(run.virtual_seconds, run.wall_seconds) { " (" (ratio) ")" }
+                        }
+                    }
+                    div {
+                        dt { "Trace hash" }
+                        dd { code title={ "over " (count(run.trace_events)) " events" } { (run.trace_hash) } }
+                    }
+                }
+            }
+            (overview::replay(run))
+        }
+    }
+}
+
+fn invariants(run: &RunRecord) -> Markup {
+    html! {
+        section {
+            @if run.invariants.is_empty() {
+                h3 { "No invariant was checked" }
+            } @else {
+                h3 { (invariants_title(run)) }
+                ul.invariants { @for result in finding::by_severity(&run.invariants) { (invariant(result)) } }
+            }
+        }
+    }
+}
+
+fn invariant(result: &InvariantResult) -> Markup {
+    let has_section = witness::has_section(result);
+    html! {
+        li.(result_tone(result)) {
+            span.mark { (result_icon(result)) (result.word()) }
+            div {
+                h4 {
+                    @if has_section { a href={ "#" (witness::anchor(result, NUMBER)) } { (result.name) } }
+                    @else { (result.name) }
+                }
+                // Records of earlier versions have no description.
+                @if !result.promise.is_empty() { p { (sentence_case(&result.promise)) } }
+                p.checked {
+                    @if result.verdict == InvariantVerdict::Vacuous { "nothing to check" }
+                    @else { b { (count(result.checked)) } " " (result.unit) }
+                    @if !result.required { " · not required" }
+                }
+                @if !has_section && !result.witness.is_empty() {
+                    p.checked { (join(result.witness.iter().map(|event| &event.what), "; ")) }
+                }
+            }
+        }
+    }
 }
 
 fn invariants_title(run: &RunRecord) -> String {
@@ -256,7 +248,7 @@ fn invariants_title(run: &RunRecord) -> String {
     format!("Invariants: {}", parts.join(", "))
 }
 
-fn phases_in_words(run: &RunRecord) -> String {
+fn describe_phases(run: &RunRecord) -> String {
     let timeline = &run.timeline;
     let mut parts = Vec::new();
     for (at, what) in [
@@ -272,7 +264,7 @@ fn phases_in_words(run: &RunRecord) -> String {
     sentence(&sentence_case(&parts.join(", ")))
 }
 
-/// What of the record the script draws.
+/// The part of the record that the script needs to draw the lanes.
 fn lanes(run: &RunRecord) -> serde_json::Value {
     let timeline = &run.timeline;
     json!({
@@ -300,22 +292,22 @@ fn lanes(run: &RunRecord) -> serde_json::Value {
     })
 }
 
-/// The sentences in which the script looks for a message to begin with.
+/// The texts that the script searches for a message to select initially.
 fn focus(run: &RunRecord) -> Vec<&str> {
     let texts = run.violated().flat_map(|invariant| {
-        let told = invariant.witness.iter().map(|event| event.what.as_str());
-        invariant.explanation.as_deref().into_iter().chain(told)
+        let events = invariant.witness.iter().map(|event| event.what.as_str());
+        invariant.explanation.as_deref().into_iter().chain(events)
     });
     texts.take(24).collect()
 }
 
-/// Ends with a full stop, unless it already ends somehow.
+/// Appends a full stop unless `text` ends with punctuation.
 pub(super) fn sentence(text: &str) -> String {
     let ended = text.trim_end().ends_with(['.', '!', '?', ':', ';']);
     if ended { text.to_owned() } else { format!("{text}.") }
 }
 
-/// With a capital, unless the first word is a name (it has a dash, a dot or a digit in it).
+/// Capitalizes `text`, unless its first word has a non-letter and is therefore probably an identifier.
 fn sentence_case(text: &str) -> String {
     let first = text.split_whitespace().next().unwrap_or("");
     if !first.chars().all(char::is_alphabetic) {

@@ -1,24 +1,26 @@
-//! Seeds × invariants, and what happened at least once: what many runs of one scenario show together.
+//! Results across the seeds of each scenario: the matrix of seeds and invariants, and `sometimes` coverage.
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::{LinkedRun, icon, result_tone, tone};
+use maud::{Markup, html};
+
+use super::{LinkedRun, column, icon, number_column, result_tone, tone};
 use crate::{
     RunRecord, SometimesResult, Verdict,
-    escape::{clip, html},
+    escape::clip,
     finding,
-    quantity::{count, some},
+    quantity::{count, plural},
 };
 
-/// Side of a cell, and what is left of it between cells.
+/// The side of a cell in pixels, including the gap to the next cell.
 const CELL: usize = 14;
 const GAP: usize = 2;
 const NAME_WIDTH: usize = 168;
 const HEAD: usize = 46;
-/// A matrix has so many seeds in a row; more go below.
+/// The column limit of a matrix. Further seeds continue in another matrix below.
 const SEEDS_PER_BLOCK: usize = 60;
 
-/// Runs of one scenario, as the command line gave it.
+/// Groups runs by scenario name and path, in order of first appearance.
 fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<(&'a str, Vec<LinkedRun<'a>>)> {
     let mut groups: Vec<(&str, &str, Vec<LinkedRun<'_>>)> = Vec::new();
     for run in runs {
@@ -31,35 +33,44 @@ fn by_scenario<'a>(runs: &[LinkedRun<'a>]) -> Vec<(&'a str, Vec<LinkedRun<'a>>)>
     groups.into_iter().map(|(name, _, members)| (name, members)).collect()
 }
 
-pub(super) fn matrices(runs: &[LinkedRun<'_>]) -> String {
-    let mut out = String::from("<section id=seeds><h2>Seeds and invariants</h2>");
-    out.push_str(LEGEND);
-    for (name, members) in by_scenario(runs) {
-        let passed = members.iter().filter(|run| run.record.verdict == Verdict::Pass).count();
-        let _ = write!(
-            out,
-            "<article class=matrix><h3>{}</h3><p class=times>{passed} of {} pass</p>",
-            html(name),
-            some(members.len(), "run")
-        );
-        for block in members.chunks(SEEDS_PER_BLOCK) {
-            matrix(&mut out, block);
+pub(super) fn matrices(runs: &[LinkedRun<'_>]) -> Markup {
+    html! {
+        section #seeds {
+            h2 { "Seeds and invariants" }
+            (legend())
+            @for (name, members) in by_scenario(runs) {
+                @let passed = members.iter().filter(|run| run.record.verdict == Verdict::Pass).count();
+                article.matrix {
+                    h3 { (name) }
+                    p.times { (passed) " of " (plural(members.len(), "run")) " pass" }
+                    @for block in members.chunks(SEEDS_PER_BLOCK) { (matrix(block)) }
+                }
+            }
         }
-        out.push_str("</article>\n");
     }
-    out.push_str("</section>\n");
-    out
 }
 
-const LEGEND: &str = "<ul class=legend><li><svg viewBox=\"0 0 14 14\"><rect class=good x=1 y=1 width=12 height=12 /></svg>holds\
-    </li><li><svg viewBox=\"0 0 14 14\"><rect class=bad x=1 y=1 width=12 height=12 /><path class=cross d=\"M4 4l6 6M10 \
-    4l-6 6\"/></svg>violated</li><li><svg viewBox=\"0 0 14 14\"><rect class=warn x=1 y=1 width=12 height=12 /><path \
-    class=cross d=\"M4 7h6\"/></svg>warning, undecided or not recoverable</li>\
-    <li><svg viewBox=\"0 0 14 14\"><rect class=void \
-    x=4.5 y=4.5 width=5 height=5 /></svg>nothing to check</li></ul>";
+fn legend() -> Markup {
+    let square = |tone: &str, symbol: Option<&str>| {
+        html! {
+            svg viewBox="0 0 14 14" {
+                rect.(tone) x="1" y="1" width="12" height="12" {}
+                @if let Some(symbol) = symbol { path.cross d=(symbol) {} }
+            }
+        }
+    };
+    html! {
+        ul.legend {
+            li { (square("good", None)) "holds" }
+            li { (square("bad", Some("M4 4l6 6M10 4l-6 6"))) "violated" }
+            li { (square("warn", Some("M4 7h6"))) "warning, undecided or not recoverable" }
+            li { svg viewBox="0 0 14 14" { rect.void x="4.5" y="4.5" width="5" height="5" {} } "nothing to check" }
+        }
+    }
+}
 
 /// One column per seed, one row for the verdict and one per invariant.
-fn matrix(out: &mut String, runs: &[LinkedRun<'_>]) {
+fn matrix(runs: &[LinkedRun<'_>]) -> Markup {
     let mut names: Vec<&str> = Vec::new();
     for invariant in runs.iter().flat_map(|run| &run.record.invariants) {
         if !names.contains(&invariant.name.as_str()) {
@@ -68,16 +79,6 @@ fn matrix(out: &mut String, runs: &[LinkedRun<'_>]) {
     }
     let rows = names.len() + 1;
     let (width, height) = (NAME_WIDTH + runs.len() * CELL + 4, HEAD + rows * CELL + 6);
-    let _ = write!(
-        out,
-        "<div class=scroll><svg class=cells width={width} height={height} viewBox=\"0 0 {width} {height}\" role=img \
-         aria-label=\"Verdicts by seed and invariant\">"
-    );
-    for (row, name) in ["verdict"].iter().chain(&names).enumerate() {
-        let class = if row == 0 { "name total" } else { "name" };
-        let y = HEAD + row * CELL + CELL - 4 + if row > 0 { 4 } else { 0 };
-        let _ = write!(out, "<text class=\"{class}\" x={} y={y}>{}</text>", NAME_WIDTH - 8, html(&clip(name, 24)));
-    }
     let mut cells: BTreeMap<&str, String> = BTreeMap::new();
     for (column, run) in runs.iter().enumerate() {
         let x = NAME_WIDTH + column * CELL;
@@ -87,33 +88,36 @@ fn matrix(out: &mut String, runs: &[LinkedRun<'_>]) {
             cell(&mut cells, result_tone(invariant), x, HEAD + row * CELL + 4);
         }
     }
-    for (class, path) in &cells {
-        let _ = write!(out, "<path class=\"{class}\" d=\"{path}\"/>");
+    html! {
+        div.scroll {
+            svg.cells width=(width) height=(height) viewBox={ "0 0 " (width) " " (height) } role="img"
+                aria-label="Verdicts by seed and invariant" {
+                text.name.total x=(NAME_WIDTH - 8) y=(HEAD + CELL - 4) { "verdict" }
+                @for (index, name) in names.iter().enumerate() {
+                    text.name x=(NAME_WIDTH - 8) y=(HEAD + (index + 2) * CELL) { (clip(name, 24)) }
+                }
+                @for (class, path) in &cells { path.(class) d=(path) {} }
+                @for (column, LinkedRun { record, page }) in runs.iter().enumerate() {
+                    @let x = NAME_WIDTH + column * CELL;
+                    a.seed.failed[record.verdict != Verdict::Pass] href=(page) {
+                        title { (tooltip(record)) }
+                        rect x=(x) y="0" width=(CELL) height=(height) {}
+                        text transform={ "translate(" (x + CELL - 4) " " (HEAD - 6) ") rotate(-90)" } { (record.seed) }
+                    }
+                }
+            }
+        }
     }
-    for (column, run) in runs.iter().enumerate() {
-        let x = NAME_WIDTH + column * CELL;
-        let failed = if run.record.verdict == Verdict::Pass { "" } else { " failed" };
-        let _ = write!(
-            out,
-            "<a class=\"seed{failed}\" href=\"{}\"><title>{}</title><rect x={x} y=0 width={CELL} height={height} /><text \
-             transform=\"translate({} {}) rotate(-90)\">{}</text></a>",
-            html(run.page),
-            html(&said(run.record)),
-            x + CELL - 4,
-            HEAD - 6,
-            run.record.seed
-        );
-    }
-    out.push_str("</svg></div>");
 }
 
-fn said(run: &RunRecord) -> String {
+fn tooltip(run: &RunRecord) -> String {
     let violated: Vec<&str> = run.violated().map(|invariant| invariant.name.as_str()).collect();
-    let what = if violated.is_empty() { finding::headline(run) } else { format!("{} violated", violated.join(", ")) };
-    format!("seed {}: {}, {what}", run.seed, finding::word(run.verdict).to_lowercase())
+    let summary =
+        if violated.is_empty() { finding::headline(run) } else { format!("{} violated", violated.join(", ")) };
+    format!("seed {}: {}, {summary}", run.seed, run.verdict.word().to_lowercase())
 }
 
-/// Adds a cell to the path of its kind; a second path carries the sign in it, for those who do not see the colour.
+/// Adds a cell to the SVG path of its tone. A second path holds a symbol for colour-blind readers.
 fn cell(cells: &mut BTreeMap<&str, String>, tone: &'static str, x: usize, y: usize) {
     let side = CELL - GAP;
     let path = cells.entry(tone).or_default();
@@ -130,55 +134,58 @@ fn cell(cells: &mut BTreeMap<&str, String>, tone: &'static str, x: usize, y: usi
     cells.entry("~sign").or_default().push_str(&sign);
 }
 
-/// What happened at least once, over the seeds of each scenario.
-pub(super) fn coverage(runs: &[&RunRecord]) -> String {
-    /// Of one scenario and name: required, times, runs in which it happened, runs.
-    type Coverage<'a> = BTreeMap<&'a str, (bool, u64, usize, usize)>;
-    let mut scenarios: BTreeMap<&str, Coverage<'_>> = BTreeMap::new();
+/// The totals of one `sometimes` condition over the runs of one scenario.
+#[derive(Default)]
+struct Coverage {
+    required: bool,
+    occurrences: u64,
+    runs_reached: usize,
+    runs: usize,
+}
+
+/// The table of `sometimes` conditions, with one row per scenario.
+pub(super) fn coverage(runs: &[&RunRecord]) -> Markup {
+    let mut scenarios: BTreeMap<&str, BTreeMap<&str, Coverage>> = BTreeMap::new();
     for run in runs {
-        let coverage = scenarios.entry(&run.scenario.name).or_default();
         for SometimesResult { name, required, count } in &run.sometimes {
-            let (is_required, times, reached, all) = coverage.entry(name).or_default();
-            *is_required |= required;
-            *times += count;
-            *reached += usize::from(*count > 0);
-            *all += 1;
+            let coverage = scenarios.entry(&run.scenario.name).or_default().entry(name).or_default();
+            coverage.required |= required;
+            coverage.occurrences += count;
+            coverage.runs_reached += usize::from(*count > 0);
+            coverage.runs += 1;
         }
     }
-    scenarios.retain(|_, coverage| !coverage.is_empty());
     if scenarios.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     let mut names: Vec<&str> = scenarios.values().flat_map(|coverage| coverage.keys().copied()).collect();
     names.sort_unstable();
     names.dedup();
-    let mut out = String::from(
-        "<section id=sometimes><h2>What happened at least once</h2><p class=caption>In how many runs, and how often in all. \
-         What its scenario requires is underlined.</p><div class=scroll><table class=coverage><thead><tr><th scope=col>Scenario</th>",
-    );
-    for name in &names {
-        let _ = write!(out, "<th scope=col class=r>{}</th>", html(name));
-    }
-    out.push_str("</tr></thead><tbody>");
-    for (scenario, coverage) in &scenarios {
-        let _ = write!(out, "<tr><th scope=row>{}</th>", html(scenario));
-        for name in &names {
-            let Some((required, times, reached, all)) = coverage.get(name) else {
-                out.push_str("<td class=\"r faint\">–</td>");
-                continue;
-            };
-            let class = match (required, reached) {
-                (true, 0) => "r required state bad",
-                (true, _) => "r required",
-                (false, 0) => "r faint",
-                (false, _) => "r",
-            };
-            let missing = if *required && *reached == 0 { icon("bad") } else { "" };
-            let _ =
-                write!(out, "<td class=\"{class}\">{missing}{reached}/{all} <small>{}×</small></td>", count(*times));
+    html! {
+        section #sometimes {
+            h2 { "Coverage of “sometimes” conditions" }
+            p.caption { "Runs that reached each condition, and total occurrences. Required conditions are underlined." }
+            div.scroll { table.coverage {
+                thead { tr { (column("Scenario")) @for name in &names { (number_column(name)) } } }
+                tbody {
+                    @for (scenario, coverage) in &scenarios {
+                        tr { th scope="row" { (scenario) } @for name in &names { (coverage_cell(coverage.get(name))) } }
+                    }
+                }
+            } }
         }
-        out.push_str("</tr>");
     }
-    out.push_str("</tbody></table></div></section>\n");
-    out
+}
+
+fn coverage_cell(coverage: Option<&Coverage>) -> Markup {
+    let Some(&Coverage { required, occurrences, runs_reached, runs }) = coverage else {
+        return html! { td.r.faint { "–" } };
+    };
+    let missing = required && runs_reached == 0;
+    html! {
+        td.r.required[required].state[missing].bad[missing].faint[!required && runs_reached == 0] {
+            @if missing { (icon("bad")) }
+            (runs_reached) "/" (runs) " " small { (count(occurrences)) "×" }
+        }
+    }
 }

@@ -1,172 +1,178 @@
-//! The numbers of a run: faults, quantiles, messages, thresholds, "sometimes", and the scenario's text.
+//! The tables of a run: faults, chaos points, latency, messages, thresholds, `sometimes` conditions and the scenario.
 
-use std::fmt::Write;
+use maud::{Markup, html};
 
-use super::icon;
+use super::{column, fault_id, icon, number_column};
 use crate::{
-    Quantiles, RunRecord,
-    escape::html,
-    quantity::{count, duration, instant_short, size, some},
+    FaultRecord, Quantiles, RunRecord,
+    quantity::{count, duration, instant_short, plural, size},
 };
 
-/// More faults than this scroll in a table of their own.
-const MANY: usize = 16;
+/// With more faults than this, the table scrolls vertically.
+const FAULTS_VISIBLE_MAX: usize = 16;
 
-/// Each step: what it was, when, and what it really did.
-pub(super) fn faults(run: &RunRecord, number: usize) -> String {
+/// Lists each fault with its times and its measured effect.
+pub(super) fn faults(run: &RunRecord, number: usize) -> Markup {
     if run.faults.is_empty() {
-        return "<section><h3>No faults were scripted</h3></section>\n".to_owned();
+        return html! { section { h3 { "No faults were scripted" } } };
     }
-    let bit = run.faults.iter().filter(|fault| fault.bit).count();
-    let title = match (run.faults.len(), bit) {
-        (1, 1) => "The fault took effect".to_owned(),
-        (all, bit) if all == bit => format!("All {all} faults took effect"),
-        (all, bit) => format!("{} of {} had no effect", all - bit, some(all, "fault")),
+    let effective = run.faults.iter().filter(|fault| fault.bit).count();
+    let title = match run.faults.len() {
+        1 if effective == 1 => "The fault took effect".to_owned(),
+        all if all == effective => format!("All {all} faults took effect"),
+        all => format!("{} of {} had no effect", all - effective, plural(all, "fault")),
     };
-    let tall = if run.faults.len() > MANY { " tall" } else { "" };
-    let mut out = format!(
-        "<section><h3>{title}</h3><div class=\"scroll{tall}\"><table><thead><tr><th scope=col>Step</th><th scope=col>What</th>\
-         <th scope=col>From</th><th scope=col>To</th><th scope=col>What it did</th><th scope=col>Effect</th><th \
-         scope=col>Scenario</th></tr></thead><tbody>"
-    );
-    // A repeated step is several faults: each is named by its place.
-    for (place, fault) in (1..).zip(&run.faults) {
-        let (tone, word) = match (fault.bit, fault.may_miss) {
-            (true, _) => ("good", "had effect"),
-            (false, true) => ("void", "none, may miss"),
-            (false, false) => ("bad", "no effect"),
-        };
-        let at = |ns: Option<u64>, missing: &str| ns.map_or(missing.to_owned(), instant_short);
-        let _ = write!(
-            out,
-            "<tr id=run-{number}-fault-{place}><td><button type=button class=\"number{missed}\" data-fault={place} title=\"Show in the timeline\">{step}</button></td><td class=what><b>{kind}\
-             </b> {description}</td><td class=r>{from}</td><td class=r>{to}</td><td class=what>{effect}</td><td \
-             class=\"state {tone}\">{icon}{word}</td><td>{line}</td></tr>",
-            step = fault.step,
-            missed = if fault.bit { "" } else { " missed" },
-            kind = html(&fault.kind),
-            // Some descriptions begin with the same word.
-            description =
-                html(fault.description.strip_prefix(&format!("{} ", fault.kind)).unwrap_or(&fault.description)),
-            from = at(fault.began_ns, "never"),
-            to = at(fault.ended_ns, if fault.began_ns.is_some() { "end" } else { "" }),
-            effect = html(&fault.effect),
-            icon = icon(tone),
-            line = fault.written_at().map_or_else(
-                || "<span class=faint>asked for meanwhile</span>".to_owned(),
-                |line| format!("<a href=\"#run-{number}-line-{line}\">line {line}</a>")
-            ),
-        );
+    html! {
+        section {
+            h3 { (title) }
+            div.scroll.tall[run.faults.len() > FAULTS_VISIBLE_MAX] { table {
+                thead { tr {
+                    @for label in ["Step", "Fault", "From", "To", "Effect", "Status", "Scenario"] { (column(label)) }
+                } }
+                tbody { @for (position, fault) in (1..).zip(&run.faults) { (fault_row(position, fault, number)) } }
+            } }
+        }
     }
-    out.push_str("</tbody></table></div></section>\n");
-    out
 }
 
-/// Each chaos point, and how often the broker took its turn there.
-pub(super) fn chaos(run: &RunRecord) -> String {
+fn fault_row(position: usize, fault: &FaultRecord, number: usize) -> Markup {
+    let (tone, word) = match (fault.bit, fault.may_miss) {
+        (true, _) => ("good", "had effect"),
+        (false, true) => ("void", "none, may miss"),
+        (false, false) => ("bad", "no effect"),
+    };
+    let at = |ns: Option<u64>, missing: &str| ns.map_or(missing.to_owned(), instant_short);
+    // Some descriptions start with the kind, which the row already shows.
+    let description = fault.description.strip_prefix(&format!("{} ", fault.kind)).unwrap_or(&fault.description);
+    html! {
+        tr id=(fault_id(number, position)) {
+            td {
+                button.number.missed[!fault.bit] type="button" data-fault=(position) title="Show in the timeline" {
+                    (fault.step)
+                }
+            }
+            td.what { b { (fault.kind) } " " (description) }
+            td.r { (at(fault.began_ns, "never")) }
+            td.r { (at(fault.ended_ns, if fault.began_ns.is_some() { "end" } else { "" })) }
+            td.what { (fault.effect) }
+            (status_cell(tone, word))
+            td {
+                @if let Some(line) = fault.written_at() { a href={ "#" (line_id(number, line)) } { "line " (line) } }
+                @else { span.faint { "requested during the run" } }
+            }
+        }
+    }
+}
+
+/// Lists how often each chaos point was reached and how often it fired.
+pub(super) fn chaos(run: &RunRecord) -> Markup {
     if run.chaos.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     let fired: u64 = run.chaos.iter().map(|point| point.fired).sum();
     let points = run.chaos.iter().filter(|point| point.fired > 0).count();
-    let mut rows = String::new();
-    for point in &run.chaos {
-        let class = if point.fired == 0 { " class=faint" } else { "" };
-        let _ = write!(
-            rows,
-            "<tr{class}><th scope=row>{}</th><td class=what>{}</td><td class=r>{}</td><td class=r>{}</td></tr>",
-            html(&point.point),
-            html(&point.sentence),
-            count(point.fired),
-            count(point.asked)
-        );
+    html! {
+        section {
+            h3 {
+                "Chaos: fired " (count(fired)) @if fired == 1 { " time" } @else { " times" }
+                " at " (points) " of " (plural(run.chaos.len(), "point"))
+            }
+            div.scroll { table {
+                thead { tr {
+                    (column("Point")) (column("Effect")) (number_column("Fired")) (number_column("Reached"))
+                } }
+                tbody {
+                    @for point in &run.chaos {
+                        tr class=[(point.fired == 0).then_some("faint")] {
+                            th scope="row" { (point.point) }
+                            td.what { (point.sentence) }
+                            td.r { (count(point.fired)) }
+                            td.r { (count(point.asked)) }
+                        }
+                    }
+                }
+            } }
+        }
     }
-    format!(
-        "<section><h3>Chaos: {} at {} of {}</h3><div class=scroll><table><thead><tr><th scope=col>Point</th><th \
-         scope=col>Turn</th><th scope=col class=r>taken</th><th scope=col class=r>of</th></tr></thead><tbody>{rows}\
-         </tbody></table></div></section>\n",
-        turns(fired),
-        points,
-        some(run.chaos.len(), "point"),
-    )
-}
-
-fn turns(fired: u64) -> String {
-    if fired == 1 { "1 rare turn".to_owned() } else { format!("{} rare turns", count(fired)) }
 }
 
 /// Latency over the whole run.
-pub(super) fn quantiles(run: &RunRecord) -> String {
+pub(super) fn quantiles(run: &RunRecord) -> Markup {
     let latency = &run.latency;
-    let mut rows = String::new();
-    let mut row = |name: &str, quantiles: Option<Quantiles>| {
-        let _ = write!(rows, "<tr><th scope=row>{name}</th>");
-        match quantiles {
-            Some(q) => {
-                for value in [q.p50_ns, q.p90_ns, q.p99_ns, q.max_ns] {
-                    let _ = write!(rows, "<td class=r>{}</td>", duration(value));
+    let recovery = match (latency.recovery_measured, latency.not_recovered) {
+        (false, _) => "not measured".to_owned(),
+        (true, false) => duration(latency.recovery_max_ns),
+        (true, true) => format!("not recovered {} later, when the load ended", duration(latency.recovery_max_ns)),
+    };
+    html! {
+        section {
+            h3 { "Latency over the whole run" }
+            div.scroll { table {
+                thead { tr { th {} @for label in ["p50", "p90", "p99", "max", "count"] { (number_column(label)) } } }
+                tbody {
+                    (quantile_row("Publish to confirm", latency.confirm))
+                    (quantile_row("Publish to delivery", latency.end_to_end))
                 }
-                let _ = write!(rows, "<td class=r>{}</td></tr>", count(q.count));
+            } }
+            p.caption {
+                "Longest time without a confirm while a queue's publishers waited: "
+                b { (duration(latency.unavailable_max_ns)) }
+                @if let Some(queue) = &latency.unavailable_max_queue { " (" (queue) ")" }
+                ". Longest recovery after a fault: " b { (recovery) }
+                @if let Some(queue) = &latency.recovery_max_queue { " (" (queue) ")" }
+                "."
             }
-            None => rows.push_str("<td colspan=5 class=faint>nothing to measure</td></tr>"),
         }
-    };
-    row("Publish to confirm", latency.confirm);
-    row("Publish to delivery", latency.end_to_end);
-    format!(
-        "<section><h3>Latency over the whole run</h3><div class=scroll><table><thead><tr><th></th><th scope=col \
-         class=r>p50</th><th scope=col class=r>p90</th><th scope=col class=r>p99</th><th scope=col class=r>max</th><th \
-         scope=col class=r>count</th></tr></thead><tbody>{rows}</tbody></table></div><p class=caption>Longest time without \
-         a confirm while a queue's publishers waited: <b>{}</b>{}. Longest recovery after a fault: <b>{}</b>{}.</p>\
-         </section>\n",
-        duration(latency.unavailable_max_ns),
-        of_queue(latency.unavailable_max_queue.as_deref()),
-        match (latency.recovery_measured, latency.not_recovered) {
-            (false, _) => "not measured".to_owned(),
-            (true, false) => duration(latency.recovery_max_ns),
-            (true, true) => format!("not recovered {} later, when the load ended", duration(latency.recovery_max_ns)),
-        },
-        of_queue(latency.recovery_max_queue.as_deref()),
-    )
+    }
 }
 
-/// How large the cluster grew.
-pub(super) fn growth(run: &RunRecord) -> String {
-    let Some(growth) = &run.growth else { return String::new() };
-    let row = |what: &str, most: String, of: String| {
-        format!("<tr><th scope=row>{what}</th><td class=r>{most}</td><td class=faint>{of}</td></tr>")
-    };
-    // Real processes have named their broker.
-    let (stored, held) = match run.broker {
-        Some(_) => ("all that it stores", "all of its processes"),
-        None => ("its log with its snapshots", "its messages alone"),
-    };
-    let disk = format!("on {}, {stored}", html(&growth.disk_max_node));
-    let memory = growth
-        .memory_max_bytes
-        .map(|bytes| row("memory", size(bytes), format!("on {}, {held}", html(&growth.memory_max_node))));
-    let queue = (!growth.queue_depth_max_queue.is_empty()).then(|| {
-        let of = format!("messages in {}, those with consumers among them", html(&growth.queue_depth_max_queue));
-        row("queue", count(growth.queue_depth_max), of)
-    });
-    format!(
-        "<section><h3>How large it grew</h3><table class=figures><tbody>{}{}{}</tbody></table></section>\n",
-        row("disk", size(growth.disk_max_bytes), disk),
-        memory.unwrap_or_default(),
-        queue.unwrap_or_default(),
-    )
+fn quantile_row(name: &str, quantiles: Option<Quantiles>) -> Markup {
+    html! {
+        tr {
+            th scope="row" { (name) }
+            @if let Some(q) = quantiles {
+                @for value in [q.p50_ns, q.p90_ns, q.p99_ns, q.max_ns] { td.r { (duration(value)) } }
+                td.r { (count(q.count)) }
+            } @else {
+                td.faint colspan="5" { "nothing to measure" }
+            }
+        }
+    }
 }
 
-fn of_queue(queue: Option<&str>) -> String {
-    queue.map_or_else(String::new, |queue| format!(" ({})", html(queue)))
+/// Peak disk usage, memory usage and queue depth.
+pub(super) fn growth(run: &RunRecord) -> Markup {
+    let Some(growth) = &run.growth else { return Markup::default() };
+    let row = |name: &str, peak: String, note: String| {
+        html! { tr { th scope="row" { (name) } td.r { (peak) } td.faint { (note) } } }
+    };
+    // `broker` is set only for live runs, which measure whole nodes.
+    let (disk, memory) = match run.broker {
+        Some(_) => ("all stored data", "all processes"),
+        None => ("log and snapshots", "messages only"),
+    };
+    let queue = &growth.queue_depth_max_queue;
+    html! {
+        section {
+            h3 { "Peak resource usage" }
+            table.figures { tbody {
+                (row("disk", size(growth.disk_max_bytes), format!("on {}, {disk}", growth.disk_max_node)))
+                @if let Some(bytes) = growth.memory_max_bytes {
+                    (row("memory", size(bytes), format!("on {}, {memory}", growth.memory_max_node)))
+                }
+                @if !queue.is_empty() {
+                    (row("queue", count(growth.queue_depth_max), format!("messages in {queue}, including unacked")))
+                }
+            } }
+        }
+    }
 }
 
-/// What became of the messages.
-pub(super) fn messages(run: &RunRecord) -> String {
+/// Message counts by outcome.
+pub(super) fn messages(run: &RunRecord) -> Markup {
     let m = &run.messages;
-    let mut out = String::from("<section><h3>Messages</h3><table class=figures><tbody>");
     let rows: [(&str, u64, &str); 9] = [
-        ("published", m.published, "attempts handed to a socket"),
+        ("published", m.published, "attempts written to a socket"),
         ("confirmed", m.confirmed, ""),
         ("nacked", m.nacked, ""),
         ("returned", m.returned, ""),
@@ -176,109 +182,119 @@ pub(super) fn messages(run: &RunRecord) -> String {
         ("settled", m.settled, "acks, rejects, nacks"),
         ("drained", m.drained, "found by the final drain"),
     ];
-    for (name, n, note) in rows {
-        let class = if n == 0 { " class=faint" } else { "" };
-        let _ = write!(
-            out,
-            "<tr{class}><th scope=row>{name}</th><td class=r>{}</td><td class=faint>{note}</td></tr>",
-            count(n)
-        );
+    html! {
+        section {
+            h3 { "Messages" }
+            table.figures { tbody {
+                @for (name, n, note) in rows {
+                    tr class=[(n == 0).then_some("faint")] {
+                        th scope="row" { (name) } td.r { (count(n)) } td.faint { (note) }
+                    }
+                }
+            } }
+        }
     }
-    out.push_str("</tbody></table></section>\n");
-    out
 }
 
-pub(super) fn thresholds(run: &RunRecord) -> String {
+pub(super) fn thresholds(run: &RunRecord) -> Markup {
     if run.thresholds.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     let crossed = run.thresholds.iter().filter(|threshold| !threshold.held).count();
     let title = match crossed {
         0 => "All thresholds held".to_owned(),
-        n => format!("{} crossed", some(n, "threshold")),
+        n => format!("{} crossed", plural(n, "threshold")),
     };
-    let mut out = format!(
-        "<section><h3>{title}</h3><div class=scroll><table><thead><tr><th scope=col>Threshold</th><th scope=col \
-         class=r>Measured</th><th scope=col class=r>Limit</th><th scope=col></th></tr></thead><tbody>"
-    );
-    for threshold in &run.thresholds {
-        let (tone, word) = if threshold.held { ("good", "held") } else { ("bad", "crossed") };
-        let _ = write!(
-            out,
-            "<tr><th scope=row>{}</th><td class=r>{}</td><td class=r>{}</td><td class=\"state {tone}\">{}{word}</td></tr>",
-            html(&threshold.name),
-            threshold.measured.as_deref().map_or("nothing to measure".to_owned(), html),
-            html(&threshold.limit),
-            icon(tone)
-        );
+    html! {
+        section {
+            h3 { (title) }
+            div.scroll { table {
+                thead { tr { (column("Threshold")) (number_column("Measured")) (number_column("Limit")) (column("")) } }
+                tbody {
+                    @for threshold in &run.thresholds {
+                        tr {
+                            th scope="row" { (threshold.name) }
+                            td.r { (threshold.measured.as_deref().unwrap_or("nothing to measure")) }
+                            td.r { (threshold.limit) }
+                            (if threshold.held { status_cell("good", "held") } else { status_cell("bad", "crossed") })
+                        }
+                    }
+                }
+            } }
+        }
     }
-    out.push_str("</tbody></table></div></section>\n");
-    out
 }
 
-pub(super) fn sometimes(run: &RunRecord) -> String {
+pub(super) fn sometimes(run: &RunRecord) -> Markup {
     if run.sometimes.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     let missing = run.sometimes.iter().filter(|s| s.required && s.count == 0).count();
     let title = match missing {
-        0 => "What should happen sometimes did".to_owned(),
-        n => format!("{n} of what should happen sometimes never did"),
+        0 => "All required “sometimes” conditions were reached".to_owned(),
+        n => format!("{} not reached", plural(n, "required “sometimes” condition")),
     };
-    let mut out = format!(
-        "<section><h3>{title}</h3><div class=scroll><table><thead><tr><th scope=col>Sometimes</th><th scope=col \
-         class=r>Times</th><th scope=col></th></tr></thead><tbody>"
-    );
-    for sometimes in &run.sometimes {
-        let (tone, word) = match (sometimes.count, sometimes.required) {
-            (0, true) => ("bad", "never, required"),
-            (0, false) => ("void", "never"),
-            (_, true) => ("good", "reached, required"),
-            (_, false) => ("good", "reached"),
-        };
-        let _ = write!(
-            out,
-            "<tr><th scope=row>{}</th><td class=r>{}</td><td class=\"state {tone}\">{}{word}</td></tr>",
-            html(&sometimes.name),
-            count(sometimes.count),
-            icon(tone)
-        );
+    html! {
+        section {
+            h3 { (title) }
+            div.scroll { table {
+                thead { tr { (column("Sometimes")) (number_column("Times")) (column("")) } }
+                tbody {
+                    @for condition in &run.sometimes {
+                        tr {
+                            th scope="row" { (condition.name) }
+                            td.r { (count(condition.count)) }
+                            (match (condition.count, condition.required) {
+                                (0, true) => status_cell("bad", "never, required"),
+                                (0, false) => status_cell("void", "never"),
+                                (_, true) => status_cell("good", "reached, required"),
+                                (_, false) => status_cell("good", "reached"),
+                            })
+                        }
+                    }
+                }
+            } }
+        }
     }
-    out.push_str("</tbody></table></div></section>\n");
-    out
 }
 
-/// The file's text with its fault lines marked.
-pub(super) fn scenario(run: &RunRecord, number: usize) -> String {
-    let mut lines = String::new();
-    for (i, line) in run.scenario.text.lines().enumerate() {
-        let line_number = i as u32 + 1;
-        let mut steps: Vec<_> = (1..).zip(&run.faults).filter(|(_, fault)| fault.line == line_number).collect();
-        steps.dedup_by_key(|(_, fault)| fault.step);
-        let mark: String = steps
-            .iter()
-            .map(|(place, fault)| {
-                let missed = if fault.bit { "" } else { " missed" };
-                format!(
-                    "<a class=\"number{missed}\" href=\"#run-{number}-fault-{place}\" aria-label=\"fault {step}\">{step}</a>",
-                    step = fault.step
-                )
-            })
-            .collect();
-        let id =
-            if steps.is_empty() { String::new() } else { format!(" id=run-{number}-line-{line_number} class=marked") };
-        let _ = write!(
-            lines,
-            "<tr{id}><td class=ln>{line_number}</td><td class=mk>{mark}</td><td>{}</td></tr>",
-            html(line)
-        );
+/// The source of the scenario, with links from its steps to the fault table.
+pub(super) fn scenario(run: &RunRecord, number: usize) -> Markup {
+    let scenario = &run.scenario;
+    html! {
+        section.scenario {
+            h3 { "The scenario" }
+            p { (scenario.description) " " @for tag in &scenario.tags { span.tagname { (tag) } } }
+            p.caption { code { (scenario.path) } }
+            div.scroll.source tabindex="0" { table { tbody {
+                @for (line, text) in (1..).zip(scenario.text.lines()) { (source_row(run, line, text, number)) }
+            } } }
+        }
     }
-    let tags: String =
-        run.scenario.tags.iter().map(|tag| format!("<span class=tagname>{}</span>", html(tag))).collect();
-    format!(
-        "<section class=scenario><h3>The scenario</h3><p>{} {tags}</p><p class=caption><code>{}</code></p><div \
-         class=\"scroll source\" tabindex=0><table><tbody>{lines}</tbody></table></div></section>\n",
-        html(&run.scenario.description),
-        html(&run.scenario.path)
-    )
+}
+
+fn source_row(run: &RunRecord, line: u32, text: &str, number: usize) -> Markup {
+    let mut steps: Vec<_> = (1..).zip(&run.faults).filter(|(_, fault)| fault.line == line).collect();
+    steps.dedup_by_key(|(_, fault)| fault.step);
+    let marked = !steps.is_empty();
+    html! {
+        tr id=[marked.then(|| line_id(number, line))] class=[marked.then_some("marked")] {
+            td.ln { (line) }
+            td.mk {
+                @for (position, fault) in steps {
+                    a.number.missed[!fault.bit] href={ "#" (fault_id(number, position)) }
+                        aria-label={ "fault " (fault.step) } { (fault.step) }
+                }
+            }
+            td { (text) }
+        }
+    }
+}
+
+fn line_id(run_number: usize, line: u32) -> String {
+    format!("run-{run_number}-line-{line}")
+}
+
+fn status_cell(tone: &str, label: &str) -> Markup {
+    html! { td.state.(tone) { (icon(tone)) (label) } }
 }

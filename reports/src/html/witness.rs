@@ -1,82 +1,71 @@
-//! Why an invariant does not hold, as a picture: one life-line per participant, time downwards, the faults that struck.
+//! Draws a witness as a sequence diagram, with one lifeline per client, node and disk, and the active faults marked.
 //!
-//! A node's disk has a line of its own beside the node's. The picture is a table, so that its sentences wrap, can be
-//! read aloud, and print.
+//! The diagram is an HTML table, so that its text wraps, prints and works with screen readers.
 
-use std::{collections::BTreeSet, fmt::Write};
+use std::collections::BTreeSet;
 
-use super::{result_icon, result_tone, run::sentence};
+use maud::{Markup, html};
+
+use super::{column, fault_id, number_column, result_icon, result_tone, run::sentence};
 use crate::{
-    InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind,
-    escape::html,
-    finding,
+    InvariantResult, InvariantVerdict, RunRecord, WitnessEvent, WitnessKind, finding,
     quantity::{count, duration, instant},
 };
 
-/// More lines than this are no picture any more: then there are only names.
+/// A diagram with more lifelines is unreadable, so it lists the events without any.
 const LINES_MAX: usize = 12;
 
-/// A longer witness is shown by its beginning and its end.
+/// A longer witness has its middle events omitted.
 const EVENTS_MAX: usize = 200;
 
-/// Whether there is more to say than the verdict.
-pub(super) fn has_one(invariant: &InvariantResult) -> bool {
-    let calm = matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous);
-    invariant.is_warning() || !calm && (invariant.explanation.is_some() || !invariant.witness.is_empty())
+/// Whether the page has a witness section for this result.
+pub(super) fn has_section(invariant: &InvariantResult) -> bool {
+    let passed = matches!(invariant.verdict, InvariantVerdict::Holds | InvariantVerdict::Vacuous);
+    invariant.is_warning() || !passed && (invariant.explanation.is_some() || !invariant.witness.is_empty())
 }
 
-/// What stands beside a good verdict, in a line.
-pub(super) fn in_a_line(invariant: &InvariantResult) -> String {
-    let told: Vec<&str> = invariant.witness.iter().map(|event| event.what.as_str()).collect();
-    if told.is_empty() { String::new() } else { format!("<p class=checked>{}</p>", html(&told.join("; "))) }
-}
-
-/// The id of the witness' section.
+/// The id of the witness section.
 pub(super) fn anchor(invariant: &InvariantResult, number: usize) -> String {
     let name: String = invariant.name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
     format!("run-{number}-{name}")
 }
 
 /// All witnesses of a run, violations first.
-pub(super) fn witnesses(run: &RunRecord, number: usize) -> String {
-    finding::by_urgency(&run.invariants)
-        .into_iter()
-        .filter(|invariant| has_one(invariant))
-        .enumerate()
-        .map(|(place, invariant)| one(run, invariant, number, place == 0))
-        .collect()
+pub(super) fn witnesses(run: &RunRecord, number: usize) -> Markup {
+    let shown = finding::by_severity(&run.invariants).into_iter().filter(|invariant| has_section(invariant));
+    html! { @for (index, invariant) in shown.enumerate() { (section(run, invariant, number, index == 0)) } }
 }
 
-/// The first is in sight; the others mostly follow from it, and open on demand.
-fn one(run: &RunRecord, invariant: &InvariantResult, number: usize, first: bool) -> String {
+/// Only the first witness is expanded, because the others usually follow from it.
+fn section(run: &RunRecord, invariant: &InvariantResult, number: usize, first: bool) -> Markup {
     let tone = result_tone(invariant);
     let (title, explanation) = match invariant.is_warning() {
         true => (format!("Warning: {}", invariant.name), Some(invariant.warning_text())),
         false => (format!("{} is {}", invariant.name, invariant.word()), invariant.explanation.clone()),
     };
-    let explanation = explanation.map_or(String::new(), |e| format!("<p>{}</p>", html(&sentence(&e))));
-    let anchor = html(&anchor(invariant, number));
-    let head = format!("<h3>{}{}</h3>{explanation}", result_icon(invariant), html(&title));
-    let picture = picture(run, &invariant.witness, Some(number));
-    if first {
-        format!("<section class=\"witness {tone}\" id=\"{anchor}\">{head}{picture}</section>\n")
-    } else {
-        format!("<details class=\"witness {tone}\" id=\"{anchor}\"><summary>{head}</summary>{picture}</details>\n")
+    let anchor = anchor(invariant, number);
+    let head = html! {
+        h3 { (result_icon(invariant)) (title) }
+        @if let Some(explanation) = explanation { p { (sentence(&explanation)) } }
+    };
+    let diagram = diagram(run, &invariant.witness, Some(number));
+    html! {
+        @if first { section.witness.(tone) id=(anchor) { (head) (diagram) } }
+        @else { details.witness.(tone) id=(anchor) { summary { (head) } (diagram) } }
     }
 }
 
-/// One life-line.
 #[derive(Clone, PartialEq)]
-struct Line<'a> {
+struct Lifeline<'a> {
     who: &'a str,
     disk: bool,
 }
 
-/// The life-lines of a witness: clients, then each node with its disk.
-fn lines<'a>(run: &RunRecord, witness: &'a [WitnessEvent]) -> Vec<Line<'a>> {
-    let mut lines: Vec<Line<'a>> = Vec::new();
+/// The lifelines of a witness: clients first, then each node with its disk.
+fn lines<'a>(run: &RunRecord, witness: &'a [WitnessEvent]) -> Vec<Lifeline<'a>> {
+    let mut lines: Vec<Lifeline<'a>> = Vec::new();
     let mut add = |who, disk| {
-        let line = Line { who, disk };
+        let line = Lifeline { who, disk };
         if !lines.contains(&line) {
             lines.push(line);
         }
@@ -91,27 +80,27 @@ fn lines<'a>(run: &RunRecord, witness: &'a [WitnessEvent]) -> Vec<Line<'a>> {
             WitnessKind::FaultBegan(_) | WitnessKind::FaultEnded(_) | WitnessKind::Run => {}
         }
     }
-    let place = |who: &str| run.timeline.nodes.iter().position(|node| node == who).map_or(0, |index| index + 1);
-    lines.sort_by_key(|line| (place(line.who), line.disk));
+    let position = |who: &str| run.timeline.nodes.iter().position(|node| node == who).map_or(0, |index| index + 1);
+    lines.sort_by_key(|line| (position(line.who), line.disk));
     if lines.len() > LINES_MAX {
         lines.clear();
     }
     lines
 }
 
-/// What holds at a row: who is down, and which faults are in force.
+/// The nodes that are down and the faults that are active at one row of the diagram.
 #[derive(Default)]
-struct Weather<'a> {
+struct FaultState<'a> {
     down: BTreeSet<&'a str>,
     faults: BTreeSet<u32>,
 }
 
-impl<'a> Weather<'a> {
+impl<'a> FaultState<'a> {
     fn before(&mut self, event: &'a WitnessEvent) {
         match event.kind {
             WitnessKind::FaultBegan(fault) => drop(self.faults.insert(fault)),
             WitnessKind::NodeUp => drop(self.down.remove(event.who.as_str())),
-            // Who speaks is up.
+            // A node that emits an event is running.
             WitnessKind::Node | WitnessKind::Disk => drop(self.down.remove(event.who.as_str())),
             _ => {}
         }
@@ -119,127 +108,122 @@ impl<'a> Weather<'a> {
 
     fn after(&mut self, run: &RunRecord, event: &'a WitnessEvent) {
         match event.kind {
-            // A node that a fault took down comes back with the fault's end.
+            // A node that a fault stopped restarts when the fault ends.
             WitnessKind::FaultEnded(fault) => {
                 self.faults.remove(&fault);
                 let ended = run.faults.get(fault as usize);
-                self.down.retain(|node| !ended.is_some_and(|fault| touches(fault, node)));
+                self.down.retain(|node| !ended.is_some_and(|fault| targets(fault, node)));
             }
             WitnessKind::NodeDown => drop(self.down.insert(&event.who)),
             _ => {}
         }
     }
 
-    fn strikes(&self, run: &RunRecord, who: &str) -> bool {
-        let touched = |fault: &u32| run.faults.get(*fault as usize).is_some_and(|fault| touches(fault, who));
-        self.faults.iter().any(touched)
+    fn affects(&self, run: &RunRecord, who: &str) -> bool {
+        let targeted = |fault: &u32| run.faults.get(*fault as usize).is_some_and(|fault| targets(fault, who));
+        self.faults.iter().any(targeted)
     }
 }
 
-fn touches(fault: &crate::FaultRecord, who: &str) -> bool {
+fn targets(fault: &crate::FaultRecord, who: &str) -> bool {
     fault.nodes.iter().any(|node| node == who)
 }
 
-/// `number`: the run's, if its faults are on the same page.
-pub(super) fn picture(run: &RunRecord, witness: &[WitnessEvent], number: Option<usize>) -> String {
+/// Renders the diagram. Faults link to the fault table of run `number`; pass `None` if the page has no such table.
+pub(super) fn diagram(run: &RunRecord, witness: &[WitnessEvent], number: Option<usize>) -> Markup {
     if witness.is_empty() {
-        return String::new();
+        return Markup::default();
     }
     let lines = lines(run, witness);
-    let mut out = String::from(
-        "<div class=scroll><table class=events><thead><tr><th scope=col class=r>At</th><th scope=col class=\"r after\">After</th>",
-    );
-    for line in &lines {
-        let disk = if line.disk { "<small>disk</small>" } else { "" };
-        let _ = write!(
-            out,
-            "<th class=\"line {}\" aria-hidden=true><span>{}{disk}</span></th>",
-            node_class(run, line.who),
-            html(line.who)
-        );
-    }
-    out.push_str("<th scope=col>Who</th><th scope=col>What</th></tr></thead><tbody>");
+    let mut rows = Vec::new();
     let skipped = witness.len().saturating_sub(EVENTS_MAX);
     let cut = EVENTS_MAX / 2;
-    let mut weather = Weather::default();
+    let mut state = FaultState::default();
     let mut before: Option<u64> = None;
     for (i, event) in witness.iter().enumerate() {
-        weather.before(event);
+        state.before(event);
         if skipped == 0 || !(cut..cut + skipped).contains(&i) {
-            row(&mut out, run, &lines, &weather, event, before, number);
+            rows.push(row(run, &lines, &state, event, before, number));
             before = Some(event.at_ns);
         } else if i == cut {
             let span = lines.len() + 4;
-            let _ = write!(out, "<tr><td colspan={span}>… {} more events …</td></tr>", count(skipped as u64));
+            rows.push(html! { tr { td colspan=(span) { "… " (count(skipped as u64)) " more events …" } } });
         }
-        weather.after(run, event);
+        state.after(run, event);
     }
-    out.push_str("</tbody></table></div>");
-    out
+    html! {
+        div.scroll { table.events {
+            thead { tr {
+                (number_column("At"))
+                th.r.after scope="col" { "After" }
+                @for line in &lines {
+                    th.line.(node_class(run, line.who)) aria-hidden="true" {
+                        span { (line.who) @if line.disk { small { "disk" } } }
+                    }
+                }
+                (column("Who")) (column("What"))
+            } }
+            tbody { @for row in rows { (row) } }
+        } }
+    }
 }
 
 fn row(
-    out: &mut String,
     run: &RunRecord,
-    lines: &[Line<'_>],
-    weather: &Weather<'_>,
+    lines: &[Lifeline<'_>],
+    state: &FaultState<'_>,
     event: &WitnessEvent,
     before: Option<u64>,
     number: Option<usize>,
-) {
-    let after = before.map_or(String::new(), |before| format!("+{}", duration(event.at_ns.saturating_sub(before))));
-    let class = match event.kind {
-        WitnessKind::FaultBegan(_) | WitnessKind::FaultEnded(_) => " class=struck",
-        WitnessKind::NodeDown => " class=fatal",
-        _ => "",
-    };
-    let _ = write!(
-        out,
-        "<tr{class} data-at={}><td class=r>{}</td><td class=\"r faint after\">{after}</td>",
-        event.at_ns,
-        instant(event.at_ns)
-    );
-    for line in lines {
-        let mut state = node_class(run, line.who);
-        if weather.down.contains(line.who) {
-            state.push_str(" dead");
-        }
-        if weather.strikes(run, line.who) {
-            state.push_str(" struck");
-        }
-        let _ = write!(out, "<td class=\"line {state}\" aria-hidden=true>{}</td>", mark(run, line, event));
-    }
-    let fault = match event.kind {
-        WitnessKind::FaultBegan(fault) | WitnessKind::FaultEnded(fault) => Some(fault as usize),
-        _ => None,
+) -> Markup {
+    let (class, fault) = match event.kind {
+        WitnessKind::FaultBegan(fault) | WitnessKind::FaultEnded(fault) => (Some("struck"), Some(fault as usize)),
+        WitnessKind::NodeDown => (Some("fatal"), None),
+        _ => (None, None),
     };
     let step = fault.and_then(|fault| Some((fault + 1, run.faults.get(fault)?.step)));
-    let step = step.map_or(String::new(), |(place, step)| match number {
-        Some(number) => format!("<a class=number href=\"#run-{number}-fault-{place}\">{step}</a> "),
-        None => format!("<span class=number>{step}</span> "),
-    });
-    let _ = write!(out, "<th scope=row>{}</th><td class=what>{step}{}</td></tr>", html(&event.who), html(&event.what));
-}
-
-/// What the line shows of the event; each kind has a shape of its own.
-fn mark(run: &RunRecord, line: &Line<'_>, event: &WitnessEvent) -> &'static str {
-    let own = line.who == event.who;
-    match event.kind {
-        WitnessKind::Client if own => "<i class=client></i>",
-        WitnessKind::Node if own && !line.disk => "<i class=node></i>",
-        WitnessKind::NodeUp if own && !line.disk => "<i class=up></i>",
-        WitnessKind::Disk if own && line.disk => "<i class=disk></i>",
-        WitnessKind::NodeDown if own => "<i class=down>✕</i>",
-        WitnessKind::FaultBegan(fault)
-            if !line.disk && run.faults.get(fault as usize).is_some_and(|fault| touches(fault, line.who)) =>
-        {
-            "<i class=fault></i>"
+    html! {
+        tr class=[class] data-at=(event.at_ns) {
+            td.r { (instant(event.at_ns)) }
+            td.r.faint.after { @if let Some(before) = before { "+" (duration(event.at_ns.saturating_sub(before))) } }
+            @for line in lines {
+                @let (down, affected) = (state.down.contains(line.who), state.affects(run, line.who));
+                td.line.(node_class(run, line.who)).dead[down].struck[affected] aria-hidden="true" {
+                    (mark(run, line, event))
+                }
+            }
+            th scope="row" { (event.who) }
+            td.what {
+                @if let Some((position, step)) = step {
+                    @if let Some(number) = number { a.number href={ "#" (fault_id(number, position)) } { (step) } }
+                    @else { span.number { (step) } }
+                    " "
+                }
+                (event.what)
+            }
         }
-        _ => "",
     }
 }
 
-/// The class that colours a node's marks: the same everywhere on the page.
+/// The symbol of an event on a lifeline. Empty if the event does not involve that lifeline.
+fn mark(run: &RunRecord, line: &Lifeline<'_>, event: &WitnessEvent) -> Markup {
+    let own = line.who == event.who;
+    match event.kind {
+        WitnessKind::Client if own => html! { i.client {} },
+        WitnessKind::Node if own && !line.disk => html! { i.node {} },
+        WitnessKind::NodeUp if own && !line.disk => html! { i.up {} },
+        WitnessKind::Disk if own && line.disk => html! { i.disk {} },
+        WitnessKind::NodeDown if own => html! { i.down { "✕" } },
+        WitnessKind::FaultBegan(fault)
+            if !line.disk && run.faults.get(fault as usize).is_some_and(|fault| targets(fault, line.who)) =>
+        {
+            html! { i.fault {} }
+        }
+        _ => Markup::default(),
+    }
+}
+
+/// The CSS class of a node's colour, which is consistent across the page.
 pub(super) fn node_class(run: &RunRecord, node: &str) -> String {
     match run.timeline.nodes.iter().position(|other| other == node) {
         Some(index) => format!("n{}", index % 7),

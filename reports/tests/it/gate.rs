@@ -1,4 +1,4 @@
-//! A gate's verdict in every rendering, annotations, and the cases of many seeds.
+//! Tests of gate verdicts in each format, of annotations, and of JUnit cases for groups of seeds.
 
 use ferret_reports::{
     GATE_VERSION, GateCheck, GateRecord, MARKDOWN_BYTES_MAX, MetricMove, RunRecord, Unmade, Verdict,
@@ -41,24 +41,24 @@ fn gate(text: &str) -> GateRecord {
     }
 }
 
-fn nasty() -> String {
+fn hostile_text() -> String {
     hostile().scenario.name
 }
 
 #[test]
-fn a_gate_in_hostile_words_stays_within_its_lines() {
-    let markdown = render_gate_markdown(&[], &Unmade::default(), Verdict::Pass, &gate(&nasty()));
-    assert!(!markdown.contains("<script"), "markup got in");
+fn hostile_text_in_a_gate_is_escaped_in_every_format() {
+    let markdown = render_gate_markdown(&[], &Unmade::default(), Verdict::Pass, &gate(&hostile_text()));
+    assert!(!markdown.contains("<script"), "markup was not escaped");
     let row = markdown.lines().nth(4).expect("the first check");
     assert_eq!(row.replace("\\|", "").matches('|').count(), 5, "{row}");
-    let xml = render_gate_junit(&[hostile()], &Unmade::default(), &gate(&nasty()));
+    let xml = render_gate_junit(&[hostile()], &Unmade::default(), &gate(&hostile_text()));
     assert!(xml.chars().all(|c| c == '\n' || c >= ' ') && !xml.contains("<script") && !xml.contains("]]>"));
-    let annotations = render_annotations(&[hostile()], Some(&gate(&nasty())));
+    let annotations = render_annotations(&[hostile()], Some(&gate(&hostile_text())));
     assert!(annotations.lines().all(|line| line.starts_with("::error ")), "{annotations}");
 }
 
 #[test]
-fn however_large_a_gate_is_its_summary_stays_below_the_limit_and_shows_failures() {
+fn the_summary_of_a_large_gate_stays_below_the_limit_and_shows_failures() {
     let runs = vec![sample::violated(1); 2_000];
     for text in ["<".repeat(10_000), "é|".repeat(5_000), "x".to_owned()] {
         let markdown = render_gate_markdown(&runs, &Unmade::default(), Verdict::Violated, &gate(&text));
@@ -68,7 +68,7 @@ fn however_large_a_gate_is_its_summary_stays_below_the_limit_and_shows_failures(
 }
 
 #[test]
-fn an_annotation_stands_at_the_line_that_asks_for_what_was_not_given() {
+fn an_annotation_points_to_the_line_of_the_failed_expectation() {
     let line = |run: &RunRecord| {
         let text = render_annotations(std::slice::from_ref(run), None);
         let line = text.split("line=").nth(1).and_then(|rest| rest.split(',').next()).expect("it has a line");
@@ -88,7 +88,7 @@ fn an_annotation_stands_at_the_line_that_asks_for_what_was_not_given() {
 }
 
 #[test]
-fn seeds_that_fail_alike_have_one_annotation_and_no_more_than_github_shows() {
+fn annotations_are_merged_across_seeds_and_limited_to_ten() {
     let runs: Vec<RunRecord> = (1..=30).map(sample::violated).collect();
     let text = render_annotations(&runs, None);
     assert_eq!(text.lines().count(), 1);
@@ -98,7 +98,7 @@ fn seeds_that_fail_alike_have_one_annotation_and_no_more_than_github_shows() {
 }
 
 #[test]
-fn many_seeds_are_cases_by_the_group_which_keep_their_names() {
+fn many_seeds_are_grouped_into_cases_with_stable_names() {
     let runs = |last| -> Vec<RunRecord> {
         (1..=last).map(|seed| if seed == 30 { sample::violated(seed) } else { sample::passing(seed) }).collect()
     };
@@ -108,7 +108,7 @@ fn many_seeds_are_cases_by_the_group_which_keep_their_names() {
     let xml = render_junit(&runs(60), &Unmade::default());
     assert_eq!(names(&xml), ["s 1 to 25", "s 26 to 50", "s 51 to 75"]);
     assert_eq!(names(&render_junit(&runs(100), &Unmade::default()))[..3], names(&xml)[..]);
-    assert!(xml.contains("tests=\"3\" failures=\"1\""));
+    assert!(xml.contains("tests=\"3\" skipped=\"0\" failures=\"1\""));
     let replay = sample::violated(30).replay;
     assert!(xml.contains(&format!("Replay: {replay}")) && xml.contains("1 of 25 seeds"), "{xml}");
     assert_eq!(names(&render_junit(&runs(3), &Unmade::default())).len(), 3, "few seeds have a case each");

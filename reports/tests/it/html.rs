@@ -1,4 +1,4 @@
-//! The pages keep to themselves, stay whole under hostile input, and say the important things first.
+//! Tests that HTML pages are self-contained, escape hostile input, and show the verdict first.
 
 use std::collections::BTreeSet;
 
@@ -28,20 +28,20 @@ fn equal_records_give_equal_pages() {
 }
 
 #[test]
-fn an_overview_of_which_runs_are_missing_says_so_first() {
+fn an_overview_reports_skipped_runs_in_its_header() {
     let runs = [sample::passing(1), sample::passing(2)];
     let linked: Vec<_> = runs.iter().map(|record| LinkedRun { record, page: "run.html" }).collect();
     let run = UnmadeRun { scenario: "<b>".into(), path: "a.toml".into(), seed: 3 };
     let unmade = Unmade { why: "the <budget> is spent".into(), runs: vec![run] };
     let page = render_overview_html(&linked, &unmade, Verdict::Incomplete);
-    assert!(page.contains("hero warn") && page.contains("2 of 3 runs pass, 1 not made"), "{page}");
-    assert!(page.contains("Not made: 1 run; the &lt;budget&gt; is spent."), "{page}");
+    assert!(page.contains("hero warn") && page.contains("2 of 3 runs pass, 1 skipped"), "{page}");
+    assert!(page.contains("Skipped: 1 run; the &lt;budget&gt; is spent."), "{page}");
     let page = render_overview_html(&[], &Unmade::default(), Verdict::Incomplete);
     assert!(page.contains("hero warn") && page.contains("Nothing was run"), "{page}");
 }
 
 #[test]
-fn an_invariant_stands_with_its_promise_and_one_of_an_earlier_version_without() {
+fn an_invariant_shows_its_description_if_the_record_has_one() {
     let mut run = sample::passing(1);
     run.invariants[0].promise = "every message arrives".into();
     assert!(page(&run).contains("</h4><p>Every message arrives</p>"));
@@ -52,17 +52,17 @@ fn an_invariant_stands_with_its_promise_and_one_of_an_earlier_version_without() 
 }
 
 #[test]
-fn what_was_violated_first_is_told_first_everywhere() {
+fn the_earliest_violation_is_listed_first_everywhere() {
     let mut run = sample::passing(1);
     run.verdict = Verdict::Violated;
     let event = |at_ns: u64, who: &str| {
         let (who, what) = (who.to_owned(), "did it".to_owned());
         WitnessEvent { at_ns, who, what, kind: WitnessKind::Node }
     };
-    let [later, sooner, unasked] = [0, 1, 2].map(|index| run.invariants[index].name.clone());
+    let [later, sooner, optional] = [0, 1, 2].map(|index| run.invariants[index].name.clone());
     for (index, at_ns, required) in [(0, 9, true), (1, 5, true), (2, 1, false)] {
         let result = &mut run.invariants[index];
-        // What the run tells at its end, and a fault that goes on, date nothing.
+        // Events of the run and of faults do not affect the time of a violation.
         let witness = vec![event(at_ns, "n1"), event(50, "faults"), event(60, "run")];
         let explanation = Some(format!("{} went wrong", result.name));
         *result =
@@ -70,22 +70,22 @@ fn what_was_violated_first_is_told_first_everywhere() {
     }
     run.reasons.clear();
     let order: Vec<&str> = run.violated().map(|result| result.name.as_str()).collect();
-    assert_eq!(order, [&sooner, &later, &unasked]);
+    assert_eq!(order, [&sooner, &later, &optional]);
     let first_of = |page: &str, from: &str| {
-        let told = &page[page.find(from).unwrap_or_else(|| panic!("no {from}: {page}"))..];
-        let place = |name: &String| told.find(name.as_str()).expect("each is named");
-        [&sooner, &later].into_iter().min_by_key(|name| place(name)).cloned()
+        let rest = &page[page.find(from).unwrap_or_else(|| panic!("no {from}: {page}"))..];
+        let position = |name: &String| rest.find(name.as_str()).expect("each is named");
+        [&sooner, &later].into_iter().min_by_key(|name| position(name)).cloned()
     };
-    for (page, from) in [(page(&run), "<h1"), (page(&run), "class=why"), (page(&run), "section class=\"witness")] {
+    for (page, from) in [(page(&run), "<h1"), (page(&run), "class=\"why\""), (page(&run), "section class=\"witness")] {
         assert_eq!(first_of(&page, from), Some(sooner.clone()), "{from}");
     }
-    for from in ["<h3>", "class=why"] {
+    for from in ["<h3>", "class=\"why\""] {
         assert_eq!(first_of(&overview(&[run.clone(), run.clone()]), from), Some(sooner.clone()), "{from}");
     }
 }
 
 #[test]
-fn pages_name_nothing_to_fetch() {
+fn pages_reference_no_external_resources() {
     for page in [page(&sample::violated(7)), overview(&sample::twelve())] {
         let forbidden = [
             "http:", "https:", "://", " src=", "@import", "<link", "fetch(", "url(", "<iframe", "<img", "XMLHttp",
@@ -108,23 +108,23 @@ fn the_page_never_parses_text_as_markup() {
 
 #[test]
 fn markup_in_any_text_stays_text() {
-    let nasty = "</script><script>alert(1)</script>".to_owned();
+    let hostile_text = "</script><script>alert(1)</script>".to_owned();
     let mut events = sample::events();
-    events.queues = vec![nasty.clone()];
-    events.groups[1] = nasty;
+    events.queues = vec![hostile_text.clone()];
+    events.groups[1] = hostile_text;
     let one = render_run_html(&hostile(), &events);
     for (page, scripts) in [(one, 4), (overview(&[hostile(), hostile()]), 1)] {
-        assert!(!page.contains("<script>alert"), "a script got in");
+        assert!(!page.contains("<script>alert"), "a script was not escaped");
         assert_eq!(page.matches("</script>").count(), scripts, "a script element was closed from inside");
         let marks = page.matches("<!--events-->").count() + page.matches("<!--/events-->").count();
-        assert_eq!(page.matches("<!--").count(), marks, "only the marks of what comes from the events");
+        assert_eq!(page.matches("<!--").count(), marks, "the only comments are region markers");
         assert!(!page.contains('\u{0}') && !page.contains('\u{1b}'));
         assert!(page.contains("&lt;script&gt;alert(1)"), "the text itself is shown");
     }
 }
 
 #[test]
-fn a_record_without_anything_in_it_is_still_a_page() {
+fn an_empty_record_renders_a_valid_page() {
     let page = render_run_html(&degenerate(), &EventLog::default());
     let body = page.split("<script>\n\"use strict\"").next().expect("a page has a beginning");
     assert!(!body.contains("NaN") && !body.contains(">inf"), "no nonsense numbers");
@@ -142,9 +142,9 @@ fn ids_are_unique_and_every_link_has_its_target() {
         }
         for target in words().filter_map(|word| word.strip_prefix("href=\"#")) {
             let target = target.trim_matches('"');
-            // Messages and times are found by the page's script.
+            // The script resolves links to messages and times.
             let is_search = target.starts_with("message=") || target.starts_with("at=");
-            assert!(is_search || ids.contains(target), "#{target} leads nowhere");
+            assert!(is_search || ids.contains(target), "#{target} has no target");
         }
     }
 }
@@ -154,13 +154,13 @@ fn the_verdict_and_its_reason_come_before_everything_else() {
     let page = page(&sample::violated(7));
     let at = |text: &str| page.find(text).unwrap_or_else(|| panic!("{text} is missing"));
     let order = [
-        "Violated</span> no-confirmed-loss does not hold through 3 faults",
-        "<p class=why>no-confirmed-loss: message pub-1/417",
+        "Violated</span> no-confirmed-loss is violated under 3 faults",
+        "<p class=\"why\">no-confirmed-loss: message pub-1/417",
         "--seed 7 --sabotage confirm-before-sync",
-        "no-confirmed-loss is violated",
-        "What happened, in virtual time",
+        "no-confirmed-loss is violated</h3>",
+        "Timeline, in virtual time",
         "All 3 faults took effect",
-        "1 message of 2 confirmed were never received",
+        "Never received: 1 message of 2 confirmed",
         "1 outcome unknown, and how each resolved",
         "Invariants: 1 violated, 1 undecided, 11 hold, 1 vacuous",
         "The scenario",
@@ -172,34 +172,34 @@ fn the_verdict_and_its_reason_come_before_everything_else() {
 fn a_witness_shows_the_fault_the_loss_of_the_node_and_its_disk() {
     let page = page(&sample::violated(7));
     assert!(page.contains("<small>disk</small>"), "the node that lost power has a line for its disk");
-    assert!(page.contains("<i class=fault></i>") && page.contains("<i class=down>✕</i>"));
+    assert!(page.contains("<i class=\"fault\"></i>") && page.contains("<i class=\"down\">✕</i>"));
     assert!(page.contains("dead"), "its line is broken from there on");
 }
 
 #[test]
-fn what_was_lost_is_placed_in_its_queue_and_its_replicas() {
+fn losses_are_shown_by_queue_position_and_by_replica() {
     let page = page(&sample::violated(7));
     assert!(page.contains("0 lost at the beginning, 0 in the middle, 1 at the end of 2 confirmed"));
-    assert!(page.contains("entry 5,561 gone after a restart, never synced"));
+    assert!(page.contains("entry 5,561 lost in a restart, never synced"));
     assert!(page.contains("href=\"#message=pub-1/417\""));
 }
 
 #[test]
-fn a_client_that_stood_still_is_told_with_its_time() {
+fn a_stalled_client_is_shown_with_the_duration() {
     let page = page(&sample::violated(7));
-    assert!(page.contains("<td>pub-1</td><td class=r><b>500 ms</b></td>") && page.contains("as pub-1#2"), "{page}");
+    assert!(page.contains("<td>pub-1</td><td class=\"r\"><b>500 ms</b></td>") && page.contains("as pub-1#2"), "{page}");
 }
 
 #[test]
-fn an_unknown_outcome_says_how_it_resolved() {
+fn an_unknown_outcome_shows_its_resolution() {
     let mut events = sample::events();
-    assert!(render_run_html(&sample::violated(7), &events).contains("nobody was there to see it"));
+    assert!(render_run_html(&sample::violated(7), &events).contains("no effect that a client observed"));
     events.receipts[0].publish = Some(2);
     assert!(render_run_html(&sample::violated(7), &events).contains("received by con-1 at 13.995 s"));
 }
 
 #[test]
-fn a_run_judged_anew_keeps_its_events() {
+fn a_rejudged_page_keeps_its_events() {
     let mut run = sample::violated(7);
     let old = page(&run);
     run.verdict = Verdict::Vacuous;
@@ -210,25 +210,25 @@ fn a_run_judged_anew_keeps_its_events() {
 }
 
 #[test]
-fn a_pass_says_what_it_went_through() {
-    assert!(page(&sample::passing(1)).contains("13 invariants hold through 3 faults"));
+fn a_pass_counts_its_invariants_and_faults() {
+    assert!(page(&sample::passing(1)).contains("13 invariants hold under 3 faults"));
 }
 
 #[test]
 fn a_pass_that_found_the_expected_violation_does_not_claim_that_all_hold() {
     let mut run = sample::violated(7);
     run.verdict = Verdict::Pass;
-    assert!(page(&run).contains("Found what the scenario expects: no-confirmed-loss violated"));
+    assert!(page(&run).contains("As the scenario expects: no-confirmed-loss violated"));
 }
 
 #[test]
-fn failures_are_grouped_by_cause_and_lead_to_their_runs() {
+fn failures_are_grouped_by_cause_and_link_to_their_runs() {
     let mut runs = sample::twelve();
     runs.push(RunRecord { seed: 99, ..sample::violated(8) });
     let page = overview(&runs);
     assert!(page.contains("Failures by cause: 3 causes"));
     let cause = page.split("<article class=\"cause").find(|part| part.contains("no-confirmed-loss is violated"));
-    let cause = cause.expect("a cause of its own");
+    let cause = cause.expect("the violation is listed as a cause");
     assert!(
         cause.contains("2 runs in") && cause.contains("href=\"run-5.html\"") && cause.contains("href=\"run-13.html\"")
     );
@@ -250,7 +250,7 @@ fn the_page_without_its_events_stays_small() {
 }
 
 #[test]
-fn a_judged_history_shows_what_has_no_place_and_lets_no_markup_in() {
+fn a_history_page_marks_offending_operations_and_escapes_markup() {
     let operation = |process: &str, end, offending| HistoryOperation {
         process: process.to_owned(),
         label: "read → \"<b>\"".to_owned(),
@@ -269,9 +269,10 @@ fn a_judged_history_shows_what_has_no_place_and_lets_no_markup_in() {
         operations: vec![operation("1", Some(9), true), operation("<i>", None, false)],
     });
     assert!(page.contains("violated") && page.contains("✗ read"), "{page}");
+    assert!(ferret_reports::is_history_html(page.as_bytes()));
     assert!(page.contains("stroke-dasharray"), "the open operation has no end");
     for markup in ["<b>\"", "<i>", "<script>.edn", "read <b>"] {
-        assert!(!page.contains(markup), "{markup} got in");
+        assert!(!page.contains(markup), "{markup} was not escaped");
     }
     assert!(!page.contains("http:") && !page.contains("https:") && !page.contains("url("));
 }

@@ -1,4 +1,4 @@
-//! JUnit XML as CI systems read it.
+//! Tests of the JUnit XML output.
 
 use ferret_reports::{Unmade, UnmadeRun, Verdict, render_junit};
 
@@ -16,8 +16,9 @@ fn a_bug_of_the_harness_is_an_error_and_undecided_is_a_failure() {
     let mut undecided = sample::passing(2);
     undecided.verdict = Verdict::Undecided;
     let xml = render_junit(&[degenerate(), undecided], &Unmade::default());
-    assert!(xml.contains("tests=\"2\" failures=\"1\" errors=\"1\""));
-    assert!(xml.contains("<error type=\"Internal error\"") && xml.contains("<failure type=\"Undecided\""));
+    assert!(xml.contains("tests=\"2\" skipped=\"0\" failures=\"1\" errors=\"1\""));
+    let has = |element, attribute| xml.lines().any(|line| line.contains(element) && line.contains(attribute));
+    assert!(has("<error ", "type=\"Internal error\"") && has("<failure ", "type=\"Undecided\""));
 }
 
 #[test]
@@ -39,7 +40,7 @@ fn no_runs_are_an_empty_report() {
 }
 
 #[test]
-fn what_was_not_run_is_skipped_and_hides_no_failure() {
+fn seeds_that_did_not_run_are_skipped_and_hide_no_failure() {
     let unmade = |seeds: std::ops::RangeInclusive<u64>| Unmade {
         why: "the budget is spent".into(),
         runs: seeds
@@ -50,19 +51,19 @@ fn what_was_not_run_is_skipped_and_hides_no_failure() {
             .collect(),
     };
     let xml = render_junit(&[sample::violated(1)], &unmade(2..=3));
-    assert!(xml.contains("tests=\"3\" failures=\"1\" errors=\"0\" skipped=\"2\""), "{xml}");
+    assert!(xml.contains("tests=\"3\" skipped=\"2\" failures=\"1\" errors=\"0\""), "{xml}");
     assert_eq!(xml.matches("<skipped message=\"not run: the budget is spent\"/>").count(), 2, "{xml}");
     let xml = render_junit(&[sample::violated(1)], &unmade(2..=40));
-    assert!(xml.contains("tests=\"2\" failures=\"1\" errors=\"0\" skipped=\"1\""), "{xml}");
+    assert!(xml.contains("tests=\"2\" skipped=\"1\" failures=\"1\" errors=\"0\""), "{xml}");
     assert!(xml.contains("24 of 25 seeds were not run: the budget is spent"), "{xml}");
 }
 
 #[test]
-fn a_group_keeps_its_name_when_its_first_seed_is_all_there_is_of_it() {
+fn a_group_with_one_seed_keeps_the_group_name() {
     let names = |last: u64| {
         let runs: Vec<_> = (1..=last).map(sample::passing).collect();
         let xml = render_junit(&runs, &Unmade::default());
-        let names = xml.split("<testcase ").skip(1).map(|case| case.split("name=\"").nth(2).unwrap_or_default());
+        let names = xml.split("<testcase ").skip(1).map(|case| case.split("name=\"").nth(1).unwrap_or_default());
         names.map(|name| name.split('"').next().unwrap_or_default().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(names(26), ["seeds 1 to 25", "seeds 26 to 50"]);
@@ -71,7 +72,7 @@ fn a_group_keeps_its_name_when_its_first_seed_is_all_there_is_of_it() {
 }
 
 #[test]
-fn two_files_with_one_name_are_two_suites_of_two_names() {
+fn scenario_files_that_share_a_name_get_distinct_suite_names() {
     let mut runs = vec![sample::passing(1), sample::passing(1), sample::violated(2)];
     (runs[0].scenario.path, runs[1].scenario.path) = ("gate/a.toml".into(), "soak/a.toml".into());
     runs[2].scenario.name = "leader-partition".into();
@@ -79,7 +80,15 @@ fn two_files_with_one_name_are_two_suites_of_two_names() {
     let xml = render_junit(&runs, &Unmade::default());
     for path in ["gate/a.toml", "soak/a.toml"] {
         assert_eq!(xml.matches(&format!("<testsuite name=\"{name} ({path})\"")).count(), 1, "{xml}");
-        assert_eq!(xml.matches(&format!("classname=\"{name} ({path})\" name=\"seed 1\"")).count(), 1, "{xml}");
+        assert_eq!(xml.matches(&format!("name=\"seed 1\" classname=\"{name} ({path})\"")).count(), 1, "{xml}");
     }
-    assert!(xml.contains("<testsuite name=\"leader-partition\""), "a name of its own stands alone: {xml}");
+    assert!(xml.contains("<testsuite name=\"leader-partition\""), "a unique name has no path: {xml}");
+}
+
+#[test]
+fn attributes_keep_whitespace_and_show_forbidden_characters() {
+    let mut run = sample::passing(1);
+    run.replay = "a\u{0}b\u{1b}[31mc\u{fffe}\u{ffff}\u{202e}\n\t".into();
+    let xml = render_junit(&[run], &Unmade::default());
+    assert!(xml.contains("\"a\u{2400}b\u{241b}[31mc\u{fffd}\u{fffd}\u{fffd}&#10;&#9;\""), "{xml}");
 }

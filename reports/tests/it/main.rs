@@ -8,62 +8,62 @@ mod sample;
 mod schema;
 mod warnings;
 
-/// A passing run in which every text from outside tries to become markup.
+/// A violated run with markup and control characters in every untrusted text.
 fn hostile() -> ferret_reports::RunRecord {
-    let nasty = || "</script><script>alert(1)</script>\"'&|`\n\u{0}\u{1b}[31m ]]> <!--".to_owned();
+    let hostile_text = || "</script><script>alert(1)</script>\"'&|`\n\u{0}\u{1b}[31m ]]> <!--".to_owned();
     let mut run = sample::violated(3);
-    run.scenario.name = nasty();
-    run.scenario.description = nasty();
-    run.scenario.path = nasty();
-    run.scenario.text = nasty();
-    run.scenario.tags = vec![nasty()];
-    run.sabotage = Some(nasty());
-    run.trace_hash = nasty();
-    run.replay = nasty();
-    run.reasons = vec![nasty(), nasty()];
+    run.scenario.name = hostile_text();
+    run.scenario.description = hostile_text();
+    run.scenario.path = hostile_text();
+    run.scenario.text = hostile_text();
+    run.scenario.tags = vec![hostile_text()];
+    run.sabotage = Some(hostile_text());
+    run.trace_hash = hostile_text();
+    run.replay = hostile_text();
+    run.reasons = vec![hostile_text(), hostile_text()];
     for invariant in &mut run.invariants {
-        invariant.name = nasty();
-        invariant.promise = nasty();
-        invariant.unit = nasty();
-        invariant.explanation = Some(nasty());
+        invariant.name = hostile_text();
+        invariant.promise = hostile_text();
+        invariant.unit = hostile_text();
+        invariant.explanation = Some(hostile_text());
         for event in &mut invariant.witness {
-            event.who = nasty();
-            event.what = nasty();
+            event.who = hostile_text();
+            event.what = hostile_text();
         }
     }
     for fault in &mut run.faults {
-        fault.kind = nasty();
-        fault.description = nasty();
-        fault.effect = nasty();
+        fault.kind = hostile_text();
+        fault.description = hostile_text();
+        fault.effect = hostile_text();
     }
     for sometimes in &mut run.sometimes {
-        sometimes.name = nasty();
+        sometimes.name = hostile_text();
     }
     for threshold in &mut run.thresholds {
-        threshold.name = nasty();
-        threshold.limit = nasty();
-        threshold.measured = Some(nasty());
+        threshold.name = hostile_text();
+        threshold.limit = hostile_text();
+        threshold.measured = Some(hostile_text());
     }
-    run.timeline.nodes = vec![nasty()];
+    run.timeline.nodes = vec![hostile_text()];
     for client in &mut run.timeline.clients {
-        client.name = nasty();
-        client.role = nasty();
+        client.name = hostile_text();
+        client.role = hostile_text();
         for connection in &mut client.connections {
-            connection.node = nasty();
+            connection.node = hostile_text();
         }
     }
     for leader in &mut run.timeline.leaders {
-        leader.group = nasty();
-        leader.node = nasty();
+        leader.group = hostile_text();
+        leader.node = hostile_text();
     }
     for down in &mut run.timeline.down {
-        down.node = nasty();
-        down.how = nasty();
+        down.node = hostile_text();
+        down.how = hostile_text();
     }
     run
 }
 
-/// A record in which everything that may be empty is, and every number is the worst of its kind.
+/// A record with empty collections, a NaN duration and zero wall time.
 fn degenerate() -> ferret_reports::RunRecord {
     let mut run = sample::passing(1);
     run.verdict = ferret_reports::Verdict::Internal;

@@ -1,4 +1,4 @@
-//! The summary of a CI step.
+//! Tests of the Markdown summary of a CI step.
 
 use ferret_reports::{
     MARKDOWN_BYTES_MAX, RunRecord, Unmade, UnmadeRun, Verdict, WitnessEvent, WitnessKind, render_markdown,
@@ -12,17 +12,17 @@ fn a_table_of_all_runs_and_the_details_of_the_failed() {
 }
 
 #[test]
-fn a_failure_in_hostile_words_stays_within_its_line() {
+fn hostile_text_stays_within_its_table_row() {
     let summary = render_markdown(&[hostile()], &Unmade::default(), Verdict::Violated);
-    // Within a code block, where the replay line is, any text is text.
+    // The replay command is in a code block, which needs no escaping.
     let outside: String = summary.split("```").step_by(2).collect();
-    assert!(!outside.contains("<script"), "markup got in");
+    assert!(!outside.contains("<script"), "markup was not escaped");
     let row = summary.lines().nth(4).expect("the run's row");
     assert_eq!(row.replace("\\|", "").matches('|').count(), 9, "{row}");
 }
 
 #[test]
-fn whatever_the_input_the_summary_stays_below_its_limit_and_says_what_is_missing() {
+fn the_summary_stays_below_its_limit_and_reports_omissions() {
     let mut run = sample::violated(1);
     run.scenario.name = "é|".repeat(5_000);
     run.replay = "`".repeat(5_000);
@@ -39,7 +39,7 @@ fn whatever_the_input_the_summary_stays_below_its_limit_and_says_what_is_missing
 }
 
 #[test]
-fn nothing_run_is_said() {
+fn empty_sweeps_and_internal_errors_are_reported() {
     for verdict in [Verdict::Pass, Verdict::Incomplete] {
         assert!(render_markdown(&[], &Unmade::default(), verdict).starts_with("## ⚠️ Nothing was run\n"));
     }
@@ -50,24 +50,24 @@ fn nothing_run_is_said() {
 }
 
 #[test]
-fn the_verdict_of_the_whole_is_its_heading_whatever_the_runs_that_were_made() {
+fn the_heading_shows_the_sweep_verdict_even_if_all_runs_pass() {
     let heading = |runs: &[RunRecord], verdict| {
         let unmade = Unmade::default();
         render_markdown(runs, &unmade, verdict).lines().next().expect("it has one").to_owned()
     };
     let passing = [sample::passing(1), sample::passing(2)];
     assert_eq!(heading(&passing, Verdict::Pass), "## ✅ Pass: all 2 runs");
-    assert_eq!(heading(&passing, Verdict::Incomplete), "## ⚠️ Incomplete: 2 runs made, none failed");
-    assert_eq!(heading(&passing[..1], Verdict::Incomplete), "## ⚠️ Incomplete: 1 run made, none failed");
+    assert_eq!(heading(&passing, Verdict::Incomplete), "## ⚠️ Incomplete: 2 runs finished, none failed");
+    assert_eq!(heading(&passing[..1], Verdict::Incomplete), "## ⚠️ Incomplete: 1 run finished, none failed");
 }
 
 #[test]
-fn what_was_not_run_is_listed_by_ranges_of_seeds() {
+fn skipped_seeds_are_listed_as_ranges() {
     let run = |(scenario, seed): (&str, u64)| UnmadeRun { scenario: scenario.into(), path: "a.toml".into(), seed };
     let runs = [("a|b", 1), ("a|b", 5), ("a|b", 4), ("c", u64::MAX)].map(run).to_vec();
     let summary = render_markdown(&[], &Unmade { why: "interrupted".into(), runs }, Verdict::Incomplete);
-    assert!(summary.starts_with("## ⚠️ Incomplete: 0 of 4 runs pass, 4 not made\n"), "{summary}");
-    assert!(summary.contains("4 runs not made: interrupted"), "{summary}");
+    assert!(summary.starts_with("## ⚠️ Incomplete: 0 of 4 runs pass, 4 skipped\n"), "{summary}");
+    assert!(summary.contains("4 runs skipped: interrupted"), "{summary}");
     assert!(summary.contains("| 1, 4 to 5 |") && summary.contains(&format!("| {} |", u64::MAX)), "{summary}");
     assert!(!summary.contains("| a|b |"), "a name does not break the table: {summary}");
     let many = Unmade { why: "interrupted".into(), runs: (0..200_000).map(|seed| run(("c", 2 * seed))).collect() };
@@ -75,7 +75,7 @@ fn what_was_not_run_is_listed_by_ranges_of_seeds() {
 }
 
 #[test]
-fn two_files_with_one_name_are_told_apart_by_their_paths() {
+fn scenario_files_that_share_a_name_are_distinguished_by_path() {
     let mut runs = vec![sample::violated(1), sample::passing(1)];
     runs[0].scenario.name = "same".into();
     runs[1].scenario.name = "same".into();

@@ -9,7 +9,7 @@ use ferret_reports::*;
 pub(crate) const BUCKET_NS: u64 = 250_000_000;
 const SECOND: u64 = 1_000_000_000;
 
-/// What the scenario file says; its fault lines are 31 to 33.
+/// The source of the sample scenario.
 pub(crate) const SCENARIO: &str = r#"version = 1
 name = "quorum-leader-loss"
 description = "Confirmed messages survive a leader partition, a power loss and a disk stall"
@@ -55,10 +55,10 @@ thresholds = { "confirm.p99" = "< 400ms", "unavailable.max" = "< 8s" }
 
 /// A run that passes.
 pub(crate) fn passing(seed: u64) -> RunRecord {
-    let mut noise = Noise(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-    let end_ns = 64 * SECOND + noise.below(900) * 1_000_000;
-    let (latency, published, confirmed, delivered) = latency(&mut noise, end_ns);
-    let unknown = 34 + noise.below(20);
+    let mut rng = Xorshift(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
+    let end_ns = 64 * SECOND + rng.below(900) * 1_000_000;
+    let (latency, published, confirmed, delivered) = latency(&mut rng, end_ns);
+    let unknown = 34 + rng.below(20);
     RunRecord {
         version: RECORD_VERSION,
         scenario: ScenarioInfo {
@@ -111,8 +111,8 @@ pub(crate) fn passing(seed: u64) -> RunRecord {
             drained: 12,
         },
         virtual_seconds: end_ns as f64 / 1e9,
-        wall_seconds: 1.8 + noise.below(900) as f64 / 1e3,
-        timeline: timeline(&mut noise, end_ns),
+        wall_seconds: 1.8 + rng.below(900) as f64 / 1e3,
+        timeline: timeline(&mut rng, end_ns),
         latency,
         growth: Some(Growth {
             disk_max_bytes: 3_500_000,
@@ -125,7 +125,7 @@ pub(crate) fn passing(seed: u64) -> RunRecord {
     }
 }
 
-/// The same run with a planted bug, which loses a confirmed message.
+/// The run of [`passing`] with a planted bug that loses a confirmed message.
 pub(crate) fn violated(seed: u64) -> RunRecord {
     let mut run = passing(seed);
     run.verdict = Verdict::Violated;
@@ -164,8 +164,8 @@ pub(crate) fn violated(seed: u64) -> RunRecord {
     run
 }
 
-/// What the clients and replicas of [`violated`] did around the loss: three publishes, of which the second is lost and
-/// the third is of unknown outcome.
+/// The client and replica events of [`violated`] around the loss. Of three publishes, the second is lost and the third
+/// has an unknown outcome.
 pub(crate) fn events() -> EventLog {
     let ms = |ms: u64| ms * 1_000_000;
     let publish = |at, sequence, outcome, number| Publish {
@@ -244,7 +244,7 @@ pub(crate) fn twelve() -> Vec<RunRecord> {
     runs
 }
 
-/// More of everything than a figure has room for, with long names: 7 nodes, 9 groups, 48 clients, 14 faults.
+/// A run that overfills the charts: long names, 7 nodes, 9 groups, 48 clients and 14 faults.
 pub(crate) fn crowded() -> RunRecord {
     let mut run = passing(5);
     run.verdict = Verdict::Vacuous;
@@ -260,7 +260,7 @@ pub(crate) fn crowded() -> RunRecord {
             ..run.faults[step as usize % 3].clone()
         })
         .collect();
-    // A repeated step is several faults.
+    // A repeated step produces several faults.
     run.faults[12].step = 14;
     run.timeline.nodes = (1..=7).map(|n| format!("n{n}")).collect();
     run.timeline.nodes[6] = "node-with-a-very-long-name".into();
@@ -293,10 +293,10 @@ pub(crate) fn crowded() -> RunRecord {
     run
 }
 
-/// Chance that is the same everywhere (xorshift).
-struct Noise(u64);
+/// A deterministic pseudo-random number generator.
+struct Xorshift(u64);
 
-impl Noise {
+impl Xorshift {
     fn below(&mut self, limit: u64) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -325,7 +325,7 @@ fn invariants(confirmed: u64) -> Vec<InvariantResult> {
     rows.into_iter()
         .map(|(name, checked, unit)| InvariantResult {
             name: name.into(),
-            promise: format!("what {name} stands for is so"),
+            promise: format!("the description of {name}"),
             verdict: if checked == 0 { InvariantVerdict::Vacuous } else { InvariantVerdict::Holds },
             required: checked > 0,
             checked,
@@ -373,7 +373,7 @@ fn faults() -> Vec<FaultRecord> {
     ]
 }
 
-fn timeline(noise: &mut Noise, end_ns: u64) -> Timeline {
+fn timeline(rng: &mut Xorshift, end_ns: u64) -> Timeline {
     let ms = |ms: u64| ms * 1_000_000;
     let leader = |group: &str, term, node: &str, from, to: Option<u64>| LeaderSpan {
         group: group.into(),
@@ -392,8 +392,8 @@ fn timeline(noise: &mut Noise, end_ns: u64) -> Timeline {
                 let at = u64::from(bucket) * BUCKET_NS;
                 let connected =
                     connections.iter().any(|c| c.from_ns <= at && c.to_ns.is_none_or(|to| at + BUCKET_NS <= to));
-                let ok = if connected && !stalled(at) { 45 + noise.below(10) as u32 } else { 0 };
-                let other = if matches!(bucket, 23 | 24 | 56 | 57) { 4 + noise.below(9) as u32 } else { 0 };
+                let ok = if connected && !stalled(at) { 45 + rng.below(10) as u32 } else { 0 };
+                let other = if matches!(bucket, 23 | 24 | 56 | 57) { 4 + rng.below(9) as u32 } else { 0 };
                 (ok + other > 0).then_some(OperationBucket { bucket, ok, other })
             })
             .collect(),
@@ -439,18 +439,18 @@ fn stalled(at: u64) -> bool {
         || (22_000..26_000).contains(&(at / 1_000_000))
 }
 
-fn latency(noise: &mut Noise, end_ns: u64) -> (Latency, u64, u64, u64) {
+fn latency(rng: &mut Xorshift, end_ns: u64) -> (Latency, u64, u64, u64) {
     let mut buckets = Vec::new();
     let (mut published, mut confirmed, mut delivered, mut waiting) = (0_u64, 0_u64, 0_u64, 0_u32);
     for bucket in 0..end_ns.div_ceil(BUCKET_NS) {
         let at = bucket * BUCKET_NS;
         let loaded = (SECOND / 2..60 * SECOND).contains(&at);
-        let sent = if loaded && !(stalled(at) && waiting > 200) { 96 + noise.below(8) as u32 } else { 0 };
+        let sent = if loaded && !(stalled(at) && waiting > 200) { 96 + rng.below(8) as u32 } else { 0 };
         waiting += sent;
         let done = if stalled(at) { 0 } else { waiting };
         waiting -= done;
         let late = done > 150;
-        let p50 = if late { 1_200_000_000 } else { 9_000_000 + noise.below(4_000_000) };
+        let p50 = if late { 1_200_000_000 } else { 9_000_000 + rng.below(4_000_000) };
         buckets.push(LatencyBucket {
             published: sent,
             confirmed: done,
@@ -459,8 +459,8 @@ fn latency(noise: &mut Noise, end_ns: u64) -> (Latency, u64, u64, u64) {
                 count: u64::from(done),
                 p50_ns: p50,
                 p90_ns: p50 * 2,
-                p99_ns: p50 * 3 + noise.below(20_000_000),
-                max_ns: p50 * 3 + 30_000_000 + noise.below(60_000_000),
+                p99_ns: p50 * 3 + rng.below(20_000_000),
+                max_ns: p50 * 3 + 30_000_000 + rng.below(60_000_000),
             }),
         });
         published += u64::from(sent);

@@ -1,4 +1,4 @@
-//! The published shape of `run.json`.
+//! Tests of the published schema of `run.json`.
 
 use ferret_reports::{RunRecord, record_schema};
 
@@ -17,7 +17,7 @@ fn the_schema_names_every_field_of_a_record() {
 }
 
 #[test]
-fn a_record_survives_its_file() {
+fn a_record_round_trips_through_json() {
     let record = sample::violated(9);
     let text = serde_json::to_string(&record).expect("a record is JSON");
     assert_eq!(serde_json::from_str::<RunRecord>(&text).expect("it reads back"), record);

@@ -1,151 +1,148 @@
-//! The list of calls: filtered, each with its outcome and what failed.
+//! The filterable list of stored invocations, each with its verdict and its failed runs.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write,
-};
+use std::collections::{BTreeMap, BTreeSet};
+
+use maud::{Markup, Render, html};
 
 use super::{
     super::{
-        badge,
-        frame::{self, Kind},
+        badge, excess, join,
+        layout::{self, Kind},
         tone, verdict_icon,
     },
-    CALLS_MAX, PICKED, bar, report_href, when,
+    ROWS_MAX, bar, compare_bar, compare_checkbox, report_link, run_chip, scenario_link, timestamp,
 };
 use crate::{
     StoreFilter, StoredCall, StoredRun, Verdict,
-    escape::{clip, html, query},
-    finding,
-    quantity::{count, seconds, some},
+    escape::{clip, url_component},
+    quantity::{count, plural, seconds},
 };
 
-/// A call's line names so many scenarios, and so many failed runs.
+/// The maximum number of scenarios, of causes, and of runs per cause in one list item.
 const NAMED_MAX: usize = 6;
 
-/// The list of calls, newest first; `calls` are all there are.
+/// Renders the invocations that match `filter`. `calls` must be the whole store, newest first.
 pub fn render_store_html(store: &str, calls: &[StoredCall], filter: &StoreFilter) -> String {
     let shown: Vec<&StoredCall> = calls.iter().filter(|call| filter.picks(call)).collect();
-    let mut out = bar("", Some(&filter.text));
-    let of = if shown.len() == calls.len() { String::new() } else { format!(" of {}", count(calls.len() as u64)) };
-    let _ = write!(
-        out,
-        "<main class=overview id=top><header class=store><h1>{}{of} in <code>{}</code></h1></header>{}",
-        some(shown.len(), "call"),
-        html(store),
-        chips(calls, filter)
-    );
-    if calls.is_empty() {
-        out.push_str("<p class=why>Nothing was run yet. Type <code>ferret demo</code> or <code>ferret run scenarios/smoke</code>, and reload this page.</p>");
-    } else if shown.is_empty() {
-        out.push_str("<p class=why>None is like that. <a href=\"/\">Show all</a>.</p>");
-    }
-    out.push_str("<ol class=calls>");
-    for call in shown.iter().take(CALLS_MAX) {
-        out.push_str(&line(call));
-    }
-    out.push_str("</ol>");
-    if let Some(more) = shown.len().checked_sub(CALLS_MAX).filter(|more| *more > 0) {
-        let _ = write!(
-            out,
-            "<p class=caption>{} more, older ones, are not shown: filter for them.</p>",
-            count(more as u64)
-        );
-    }
-    out.push_str("</main>\n");
-    out.push_str(PICKED);
-    frame::page("Runs", Kind::Store, &out)
+    let body = html! {
+        (bar("", Some(&filter.text)))
+        main.overview #top {
+            header.store {
+                h1 {
+                    (plural(shown.len(), "invocation"))
+                    @if shown.len() != calls.len() { " of " (count(calls.len() as u64)) }
+                    " in " code { (store) }
+                }
+            }
+            (filter_chips(calls, filter))
+            @if calls.is_empty() {
+                p.why {
+                    "Nothing was run yet. Type " code { "ferret demo" } " or " code { "ferret run scenarios/smoke" }
+                    ", and reload this page."
+                }
+            } @else if shown.is_empty() {
+                p.why { "Nothing matches the filter. " a href="/" { "Show all" } "." }
+            }
+            ol.calls { @for call in shown.iter().take(ROWS_MAX) { (item(call)) } }
+            @if let Some(more) = excess(shown.len(), ROWS_MAX) {
+                p.caption { "Older invocations not shown: " (count(more)) ". Use the filter to find them." }
+            }
+        }
+        (compare_bar())
+    };
+    layout::page("Runs", Kind::Store, body)
 }
 
-/// Links that narrow the list to a verdict or a tag, or widen it again.
-fn chips(calls: &[StoredCall], filter: &StoreFilter) -> String {
-    let mut verdicts = String::new();
+/// Links that toggle the filter for a verdict or a tag.
+fn filter_chips(calls: &[StoredCall], filter: &StoreFilter) -> Markup {
+    let mut verdicts = Vec::new();
     for verdict in Verdict::ALL {
         let times = calls.iter().filter(|call| call.verdict == verdict).count();
         let chosen = filter.verdict == Some(verdict);
         if times > 0 || chosen {
-            let other = StoreFilter { verdict: (!chosen).then_some(verdict), ..filter.clone() };
-            let label = format!("{}{} <small>{times}</small>", verdict_icon(verdict), finding::word(verdict));
-            verdicts += &chip(&other, tone(verdict), chosen, &label);
+            let toggled = StoreFilter { verdict: (!chosen).then_some(verdict), ..filter.clone() };
+            let label = html! { (verdict_icon(verdict)) (verdict.word()) " " small { (times) } };
+            verdicts.push(chip(&toggled, tone(verdict), chosen, label));
         }
     }
     let mut tags: BTreeSet<&str> =
         calls.iter().flat_map(|call| &call.runs).flat_map(|run| &run.scenario.tags).map(String::as_str).collect();
     tags.extend(filter.tag.as_deref());
-    let mut tagged = String::new();
+    let mut tagged = Vec::new();
     for tag in tags {
         let chosen = filter.tag.as_deref() == Some(tag);
-        let other = StoreFilter { tag: (!chosen).then(|| tag.to_owned()), ..filter.clone() };
-        tagged += &chip(&other, "void", chosen, &html(tag));
+        let toggled = StoreFilter { tag: (!chosen).then(|| tag.to_owned()), ..filter.clone() };
+        tagged.push(chip(&toggled, "void", chosen, tag));
     }
-    let rows = [("Verdict", verdicts), ("Tag", tagged)];
-    let rows = rows.iter().filter(|(_, chips)| !chips.is_empty());
-    rows.map(|(name, chips)| format!("<p class=filters><span>{name}</span>{chips}</p>")).collect()
+    html! {
+        @for (name, chips) in [("Verdict", verdicts), ("Tag", tagged)] {
+            @if !chips.is_empty() { p.filters { span { (name) } @for chip in chips { (chip) " " } } }
+        }
+    }
 }
 
-fn chip(leads_to: &StoreFilter, tone: &str, chosen: bool, label: &str) -> String {
-    let pressed = if chosen { " aria-current=true" } else { "" };
-    format!("<a class=\"chip {tone}\" href=\"{}\"{pressed}>{label}</a> ", html(&list_address(leads_to)))
+fn chip(target: &StoreFilter, tone: &str, chosen: bool, label: impl Render) -> Markup {
+    html! { a.chip.(tone) href=(list_url(target)) aria-current=[chosen.then_some("true")] { (label) } }
 }
 
-fn list_address(filter: &StoreFilter) -> String {
+fn list_url(filter: &StoreFilter) -> String {
     let mut parts = Vec::new();
     if !filter.text.is_empty() {
-        parts.push(format!("text={}", query(&filter.text)));
+        parts.push(format!("text={}", url_component(&filter.text)));
     }
     if let Some(verdict) = filter.verdict {
         parts.push(format!("verdict={}", verdict.name()));
     }
     if let Some(tag) = &filter.tag {
-        parts.push(format!("tag={}", query(tag)));
+        parts.push(format!("tag={}", url_component(tag)));
     }
     if parts.is_empty() { "/".to_owned() } else { format!("/?{}", parts.join("&")) }
 }
 
-fn line(call: &StoredCall) -> String {
+fn item(call: &StoredCall) -> Markup {
     let failed: Vec<&StoredRun> = call.runs.iter().filter(|run| run.verdict != Verdict::Pass).collect();
     let wall: f64 =
         call.runs.iter().map(|run| run.wall_seconds).filter(|wall| wall.is_finite()).fold(0.0, |sum, one| sum + one);
-    let options = if call.request.is_empty() { String::new() } else { format!("<code>{}</code>", html(&call.request)) };
-    let gate = call.gate.as_ref().map_or(String::new(), |gate| format!("<b>gate {}</b>", html(gate)));
-    let unreadable = call.unreadable.first().map_or(String::new(), |why| {
-        let many = some(call.unreadable.len(), "record");
-        format!("<p class=\"state warn\">{many} cannot be relied on: {}</p>", html(&clip(why, 200)))
-    });
     let outcome = match failed.len() {
         _ if call.runs.len() == 1 => "1 run".to_owned(),
-        0 => some(call.runs.len(), "run"),
-        failed => format!("{failed} of {} failed", some(call.runs.len(), "run")),
+        0 => plural(call.runs.len(), "run"),
+        failed => format!("{failed} of {} failed", plural(call.runs.len(), "run")),
     };
-    format!(
-        "<li class=call><label class=pick><input type=checkbox data-pick=\"{id}\" aria-label=\"Pick {id} to compare\"></label>\
-         <div><p class=head>{} <a class=id {}>{id}</a> <span class=faint>{}</span> {gate} {options}</p>\
-         <p class=what>{} <span class=faint>{} · {outcome} · {} of runs</span></p>{}{unreadable}</div></li>\n",
-        badge(call.verdict),
-        report_href(&call.id, call.page),
-        when(call.time),
-        scenario_links(&call.runs),
-        seeds_of(call.runs.iter().map(|run| run.seed)),
-        seconds(wall),
-        failures(&failed),
-        id = html(&call.id),
-    )
-}
-
-fn scenario_links(runs: &[StoredRun]) -> String {
-    let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
-    let mut links: Vec<String> = names
-        .iter()
-        .take(NAMED_MAX)
-        .map(|name| format!("<a href=\"/scenario?name={}\">{}</a>", html(&query(name)), html(name)))
-        .collect();
-    if let Some(more) = names.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
-        links.push(format!("{more} more"));
+    let seeds = seeds_of(call.runs.iter().map(|run| run.seed));
+    html! {
+        li.call {
+            label.pick { (compare_checkbox(&call.id)) }
+            div {
+                p.head {
+                    (badge(call.verdict)) " " (report_link(&call.id, call.page, Some("id"), &call.id))
+                    " " span.faint { (timestamp(call.time)) }
+                    " " @if let Some(gate) = &call.gate { b { "gate " (gate) } }
+                    " " @if !call.request.is_empty() { code { (call.request) } }
+                }
+                p.what {
+                    (scenario_links(&call.runs))
+                    " " span.faint { (seeds) " · " (outcome) " · " (seconds(wall)) " of runs" }
+                }
+                (failures(&failed))
+                @if let Some(reason) = call.unreadable.first() {
+                    p.state.warn {
+                        (plural(call.unreadable.len(), "record")) " cannot be relied on: " (clip(reason, 200))
+                    }
+                }
+            }
+        }
     }
-    links.join(", ")
 }
 
-/// `seed 7`, `seeds 1 to 20`, `12 seeds between 3 and 417`.
+fn scenario_links(runs: &[StoredRun]) -> Markup {
+    let names: BTreeSet<&str> = runs.iter().map(|run| run.scenario.name.as_str()).collect();
+    html! {
+        (join(names.iter().copied().take(NAMED_MAX).map(scenario_link), ", "))
+        @if let Some(more) = excess(names.len(), NAMED_MAX) { ", " (more) " more" }
+    }
+}
+
+/// Summarizes seeds: `seed 7`, `seeds 1 to 20`, `12 seeds between 3 and 417`.
 fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
     let seeds: BTreeSet<u64> = seeds.collect();
     match (seeds.first(), seeds.last()) {
@@ -156,43 +153,31 @@ fn seeds_of(seeds: impl Iterator<Item = u64>) -> String {
     }
 }
 
-/// What failed, by what was violated, with links to the runs.
-fn failures(failed: &[&StoredRun]) -> String {
+/// Links to the failed runs, grouped by cause.
+fn failures(failed: &[&StoredRun]) -> Markup {
     let mut causes: BTreeMap<String, Vec<&StoredRun>> = BTreeMap::new();
     for run in failed {
         let violated: Vec<&str> = run.violated().collect();
-        let why = match (&violated[..], run.reasons.first()) {
+        let cause = match (&violated[..], run.reasons.first()) {
             ([], Some(reason)) => clip(reason, 110),
-            ([], None) => finding::word(run.verdict).to_lowercase(),
-            // The others mostly follow from the first.
+            ([], None) => run.verdict.word().to_lowercase(),
+            // Further violations usually follow from the first.
             ([only], _) => format!("{only} violated"),
             ([first, ..], _) => format!("{first} and others violated"),
         };
-        causes.entry(why).or_default().push(run);
+        causes.entry(cause).or_default().push(run);
     }
-    let mut out = String::new();
-    for (why, runs) in causes.iter().take(NAMED_MAX) {
-        let _ = write!(out, "<p class=failed>{} ", html(why));
-        for run in runs.iter().take(NAMED_MAX) {
-            out.push_str(&run_chip(run));
+    html! {
+        @for (cause, runs) in causes.iter().take(NAMED_MAX) {
+            p.failed {
+                (cause) " "
+                @for run in runs.iter().take(NAMED_MAX) {
+                    (run_chip(run, &format!("{} seed {}", run.scenario.name, run.seed))) " "
+                }
+                @if let Some(more) = excess(runs.len(), NAMED_MAX) { "and " (more) " more" }
+            }
         }
-        if let Some(more) = runs.len().checked_sub(NAMED_MAX).filter(|more| *more > 0) {
-            let _ = write!(out, "and {more} more");
-        }
-        out.push_str("</p>");
     }
-    out
-}
-
-fn run_chip(run: &StoredRun) -> String {
-    format!(
-        "<a class=\"chip {}\" {}>{}{} seed {}</a> ",
-        tone(run.verdict),
-        report_href(&run.folder, run.page),
-        verdict_icon(run.verdict),
-        html(&run.scenario.name),
-        run.seed
-    )
 }
 
 #[cfg(test)]
@@ -200,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_are_told_as_a_range_only_if_none_is_missing() {
+    fn only_consecutive_seeds_are_shown_as_a_range() {
         let seeds = |seeds: &[u64]| seeds_of(seeds.iter().copied());
         assert_eq!(seeds(&[]), "no seed");
         assert_eq!(seeds(&[7, 7]), "seed 7");

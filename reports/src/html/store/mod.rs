@@ -1,58 +1,68 @@
-//! The pages over a store of runs, which `ferret serve` shows: the list, two of them compared, one scenario over time.
+//! The pages of `ferret serve`: the list of stored invocations, comparisons, and one scenario over time.
 
 mod compare;
 mod list;
 mod over_time;
+
+use maud::{Markup, Render, html};
 
 pub use self::{
     compare::{render_calls_html, render_difference_html},
     list::render_store_html,
     over_time::render_scenario_html,
 };
-use super::{frame, tone, verdict_icon};
-use crate::{
-    StoredRun,
-    escape::{html, query},
-    finding,
-};
+use super::{layout, tone, verdict_icon};
+use crate::{StoredRun, escape::url_component};
 
-/// A list shows so many calls; older ones are found with a filter.
-const CALLS_MAX: usize = 200;
+/// The row limit of a list. The oldest rows are omitted.
+const ROWS_MAX: usize = 200;
 
-/// What two picked rows lead to.
-const PICKED: &str = "<div id=picked hidden><span></span><button type=button>Compare</button></div>\n";
-
-fn bar(title: &str, search: Option<&str>) -> String {
-    let search = search.map_or(String::new(), |text| {
-        format!(
-            "<input id=filter type=search placeholder=\"scenario, tag, invariant, option\" aria-label=\"Filter the list\" \
-             autocomplete=off value=\"{}\"><kbd>/</kbd>",
-            html(text)
-        )
-    });
-    frame::bar("/", &html(title), &format!("<span class=search>{search}</span>"), "")
+fn bar(title: &str, filter: Option<&str>) -> Markup {
+    let search = html! {
+        span.search {
+            @if let Some(text) = filter {
+                input #filter type="search" placeholder="scenario, tag, invariant, option" aria-label="Filter the list"
+                    autocomplete="off" value=(text);
+                kbd { "/" }
+            }
+        }
+    };
+    layout::bar("/", html! { (title) }, search, Markup::default())
 }
 
-/// Where a link leads that is to the report in a folder; nowhere if there is none, and then it says so.
-fn report_href(folder: &str, page: bool) -> String {
-    if !page {
-        return "aria-disabled=true title=\"its report.html is not there\"".to_owned();
+/// The bar that the script shows when rows are selected for comparison.
+fn compare_bar() -> Markup {
+    html! { div #picked hidden { span {} button type="button" { "Compare" } } }
+}
+
+fn compare_checkbox(folder: &str) -> Markup {
+    html! { input type="checkbox" data-pick=(folder) aria-label={ "Pick " (folder) " to compare" }; }
+}
+
+/// A link to the report in `folder`, or a disabled link if the report is missing.
+fn report_link(folder: &str, has_report: bool, class: Option<&str>, content: impl Render) -> Markup {
+    if !has_report {
+        return html! { a class=[class] aria-disabled="true" title="report.html is missing" { (content) } };
     }
-    let parts: Vec<String> = folder.split('/').map(query).collect();
-    format!("href=\"{}\"", html(&format!("/files/{}/report.html", parts.join("/"))))
+    let segments: Vec<String> = folder.split('/').map(url_component).collect();
+    html! { a class=[class] href={ "/files/" (segments.join("/")) "/report.html" } { (content) } }
 }
 
-/// `2026-04-19 14:25:01`, in universal time; the page's script makes it local.
-fn when(time: u64) -> String {
-    format!("<time data-seconds={time}>{time} s after 1970</time>")
+fn scenario_link(name: &str) -> Markup {
+    html! { a href={ "/scenario?name=" (url_component(name)) } { (name) } }
 }
 
-fn verdict_link(run: &StoredRun) -> String {
-    format!(
-        "<a class=\"chip {}\" {}>{}{}</a>",
-        tone(run.verdict),
-        report_href(&run.folder, run.page),
-        verdict_icon(run.verdict),
-        finding::word(run.verdict)
-    )
+/// A Unix timestamp. The script replaces the text with the reader's local time.
+fn timestamp(seconds: u64) -> Markup {
+    html! { time data-seconds=(seconds) { (seconds) " s after 1970" } }
+}
+
+fn verdict_link(run: &StoredRun) -> Markup {
+    run_chip(run, run.verdict.word())
+}
+
+/// A link to a run's report, with the colour and icon of its verdict.
+fn run_chip(run: &StoredRun, label: &str) -> Markup {
+    let class = format!("chip {}", tone(run.verdict));
+    report_link(&run.folder, run.page, Some(&class), html! { (verdict_icon(run.verdict)) (label) })
 }

@@ -1,110 +1,98 @@
-//! One scenario over all calls: its verdicts and figures as small charts, and its runs as a table.
+//! One scenario across all stored invocations: charts of its verdicts and metrics, and a table of its runs.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
 
 use super::{
     super::{
-        frame::{self, Kind},
-        tone,
+        column, join,
+        layout::{self, Kind},
+        number_column, tenths, tone,
     },
-    CALLS_MAX, PICKED, bar, report_href, verdict_link, when,
+    ROWS_MAX, bar, compare_bar, compare_checkbox, report_link, timestamp, verdict_link,
 };
 use crate::{
     StoredRun, Verdict,
-    escape::html,
-    finding,
-    quantity::{count, duration, some},
+    quantity::{count, duration, plural},
 };
 
-/// One scenario over all calls: `runs` with the times of their calls, oldest first.
+/// Renders one scenario over time. `runs` pairs each run with the Unix time of its invocation, oldest first.
 pub fn render_scenario_html(name: &str, runs: &[(u64, &StoredRun)]) -> String {
-    let mut out = bar("a scenario over time", None);
     let description = runs.last().map_or("", |(_, run)| run.scenario.description.as_str());
     let passed = runs.iter().filter(|(_, run)| run.verdict == Verdict::Pass).count();
-    let _ = write!(
-        out,
-        "<main class=overview id=top><header class=store><h1>{}</h1><p class=why>{}</p><p class=caption>{passed} of {} \
-         pass. Oldest left, newest right; a line joins runs of one seed, a ring is a run with a planted bug.</p></header>",
-        html(name),
-        html(description),
-        some(runs.len(), "run")
-    );
-    if !runs.is_empty() {
-        out.push_str("<section class=small-charts>");
-        out.push_str(&verdicts(runs));
-        let charts: [(&str, Value); 4] = [
-            ("confirm p99", |run| run.latency.confirm.map(|confirm| confirm.p99_ns)),
-            ("longest unavailability", |run| Some(run.latency.unavailable_max_ns)),
-            ("longest recovery", |run| run.latency.recovery_max()),
-            ("simulated", |run| Some((run.virtual_seconds.max(0.0) * 1e9) as u64)),
-        ];
-        for (title, value) in charts {
-            out.push_str(&chart(title, runs, value));
+    let body = html! {
+        (bar("a scenario over time", None))
+        main.overview #top {
+            header.store {
+                h1 { (name) }
+                p.why { (description) }
+                p.caption {
+                    (passed) " of " (plural(runs.len(), "run")) " pass. Oldest left, newest right; "
+                    "a line joins runs of one seed, a ring is a run with a planted bug."
+                }
+            }
+            @if !runs.is_empty() {
+                section.small-charts {
+                    (verdicts(runs))
+                    (chart("confirm p99", runs, |run| run.latency.confirm.map(|confirm| confirm.p99_ns)))
+                    (chart("longest unavailability", runs, |run| Some(run.latency.unavailable_max_ns)))
+                    (chart("longest recovery", runs, |run| run.latency.recovery_max()))
+                    (chart("simulated", runs, |run| Some((run.virtual_seconds.max(0.0) * 1e9) as u64)))
+                }
+                (table(runs))
+            }
         }
-        out.push_str("</section>");
-        out.push_str(&table(runs));
-    }
-    out.push_str("</main>\n");
-    out.push_str(PICKED);
-    frame::page(name, Kind::Store, &out)
+        (compare_bar())
+    };
+    layout::page(name, Kind::Store, body)
 }
 
-type Value = fn(&StoredRun) -> Option<u64>;
+type Metric = fn(&StoredRun) -> Option<u64>;
 
 const CHART: (f64, f64) = (420.0, 96.0);
-/// The points of so many seeds are joined and coloured, those with the most runs.
+/// The number of seeds that get a coloured line. The seeds with the most runs are chosen.
 const LINES_MAX: usize = 7;
 
 fn x(index: usize, of: usize) -> f64 {
     6.0 + (CHART.0 - 12.0) * if of < 2 { 0.5 } else { index as f64 / (of - 1) as f64 }
 }
 
-fn verdicts(runs: &[(u64, &StoredRun)]) -> String {
-    let mut out = format!(
-        "<figure><h3>verdict</h3><svg viewBox=\"0 0 {} 30\" role=img aria-label=\"Verdict of each run\">",
-        CHART.0
-    );
+fn verdicts(runs: &[(u64, &StoredRun)]) -> Markup {
     let width = ((CHART.0 - 12.0) / runs.len() as f64).clamp(1.5, 9.0);
-    for (index, (_, run)) in runs.iter().enumerate() {
-        let failed = run.verdict != Verdict::Pass;
-        // What failed is taller, for those who do not see the colour.
-        let (top, height) = if failed { (3, 24) } else { (11, 8) };
-        let _ = write!(
-            out,
-            "<a {}><title>{}</title><rect class=\"{}\" x={:.1} y={top} width={width:.1} height={height} rx=1 /></a>",
-            report_href(&run.folder, run.page),
-            html(&said(run, finding::word(run.verdict))),
-            tone(run.verdict),
-            x(index, runs.len()) - width / 2.0
-        );
+    html! {
+        figure {
+            h3 { "verdict" }
+            svg viewBox={ "0 0 " (CHART.0) " 30" } role="img" aria-label="Verdict of each run" {
+                @for (index, (_, run)) in runs.iter().enumerate() {
+                    // Failed runs are taller, for colour-blind readers.
+                    @let (top, height) = if run.verdict == Verdict::Pass { (11, 8) } else { (3, 24) };
+                    @let left = tenths(x(index, runs.len()) - width / 2.0);
+                    (data_point(run, run.verdict.word(), html! {
+                        rect.(tone(run.verdict)) x=(left) y=(top) width=(tenths(width)) height=(height) rx="1" {}
+                    }))
+                }
+            }
+        }
     }
-    out + "</svg></figure>"
 }
 
-fn said(run: &StoredRun, value: &str) -> String {
-    format!("{}, seed {}: {value}", run.folder, run.seed)
+/// Adds a tooltip and a link to the run's report to `shape`.
+fn data_point(run: &StoredRun, value: &str, shape: Markup) -> Markup {
+    let content = html! { title { (run.folder) ", seed " (run.seed) ": " (value) } (shape) };
+    report_link(&run.folder, run.page, None, content)
 }
 
-fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Value) -> String {
+fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Metric) -> Markup {
     let points: Vec<(f64, u64, &StoredRun)> = runs
         .iter()
         .enumerate()
         .filter_map(|(index, (_, run))| Some((x(index, runs.len()), value(run)?, *run)))
         .collect();
-    let Some(most) = points.iter().map(|(_, value, _)| *value).max() else { return String::new() };
-    let y = |value: u64| CHART.1 - 6.0 - (CHART.1 - 12.0) * value as f64 / most.max(1) as f64;
+    let Some(max) = points.iter().map(|(_, value, _)| *value).max() else { return Markup::default() };
+    let y = |value: u64| CHART.1 - 6.0 - (CHART.1 - 12.0) * value as f64 / max.max(1) as f64;
     let last = points.last().map_or(0, |(_, value, _)| *value);
-    let mut out = format!(
-        "<figure><h3>{title} <small>{} at most, {} last</small></h3><svg viewBox=\"0 0 {} {}\" role=img \
-         aria-label=\"{title} of each run\"><path class=base d=\"M0 {base}H{}\"/>",
-        duration(most),
-        duration(last),
-        CHART.0,
-        CHART.1,
-        CHART.0,
-        base = CHART.1 - 5.5
-    );
-    // A planted bug is another program.
+    // Runs with a planted bug are not comparable, so the lines skip them.
     let healthy = || points.iter().filter(|(.., run)| run.sabotage.is_none());
     let mut times: BTreeMap<u64, usize> = BTreeMap::new();
     healthy().for_each(|(.., run)| *times.entry(run.seed).or_default() += 1);
@@ -112,53 +100,58 @@ fn chart(title: &str, runs: &[(u64, &StoredRun)], value: Value) -> String {
     seeds.sort_by_key(|seed| std::cmp::Reverse(times[seed]));
     seeds.truncate(LINES_MAX);
     let hue = |seed: u64| {
-        let place = seeds.iter().position(|known| *known == seed);
-        place.map_or("nx".to_owned(), |place| format!("n{place}"))
+        let index = seeds.iter().position(|known| *known == seed);
+        index.map_or("nx".to_owned(), |index| format!("n{index}"))
     };
-    for seed in &seeds {
-        let of_seed = healthy().filter(|(.., run)| run.seed == *seed);
-        let line: Vec<String> = of_seed.map(|(x, value, _)| format!("{x:.1} {:.1}", y(*value))).collect();
-        if line.len() > 1 {
-            let _ = write!(out, "<path class=\"series {}\" d=\"M{}\"/>", hue(*seed), line.join("L"));
+    html! {
+        figure {
+            h3 { (title) " " small { "max " (duration(max)) ", latest " (duration(last)) } }
+            svg viewBox={ "0 0 " (CHART.0) " " (CHART.1) } role="img" aria-label={ (title) " of each run" } {
+                path.base d={ "M0 " (CHART.1 - 5.5) "H" (CHART.0) } {}
+                @for seed in seeds.iter().filter(|seed| times[seed] > 1) {
+                    @let of_seed = healthy().filter(|(.., run)| run.seed == *seed);
+                    @let line = of_seed.map(|(x, value, _)| format!("{x:.1} {:.1}", y(*value)));
+                    path.series.(hue(*seed)) d={ "M" (join(line, "L")) } {}
+                }
+                @for &(x, value, run) in &points {
+                    @let planted = run.sabotage.is_some();
+                    (data_point(run, &duration(value), html! {
+                        circle.(hue(run.seed)).planted[planted] cx=(tenths(x)) cy=(tenths(y(value))) r="3" {}
+                    }))
+                }
+            }
         }
     }
-    for (x, value, run) in &points {
-        let _ = write!(
-            out,
-            "<a {}><title>{}</title><circle class=\"{}{}\" cx={x:.1} cy={:.1} r=3 /></a>",
-            report_href(&run.folder, run.page),
-            html(&said(run, &duration(*value))),
-            hue(run.seed),
-            if run.sabotage.is_some() { " planted" } else { "" },
-            y(*value)
-        );
-    }
-    out + "</svg></figure>"
 }
 
-/// The runs, newest first.
-fn table(runs: &[(u64, &StoredRun)]) -> String {
-    let mut out = String::from(
-        "<section><h2>Runs</h2><div class=scroll><table class=pairs><thead><tr><th scope=col><th scope=col>Verdict<th \
-         scope=col class=r>Seed<th scope=col>When<th scope=col class=r>Published<th scope=col class=r>confirm p99<th \
-         scope=col class=r>unavailable<th scope=col>What failed</tr></thead><tbody>",
-    );
-    for (time, run) in runs.iter().rev().take(CALLS_MAX) {
-        let violated: Vec<&str> = run.violated().collect();
-        let planted = run.sabotage.as_ref().map_or(String::new(), |bug| format!(" <code>{}</code>", html(bug)));
-        let _ = write!(
-            out,
-            "<tr><td><input type=checkbox data-pick=\"{folder}\" aria-label=\"Pick {folder} to compare\"><td>{}<td \
-             class=r>{}<td>{}<td class=r>{}<td class=r>{}<td class=r>{}<td class=what>{}{planted}</tr>",
-            verdict_link(run),
-            run.seed,
-            when(*time),
-            count(run.messages.published),
-            run.latency.confirm.map_or("–".to_owned(), |confirm| duration(confirm.p99_ns)),
-            duration(run.latency.unavailable_max_ns),
-            html(&violated.join(", ")),
-            folder = html(&run.folder),
-        );
+/// Lists the runs, newest first.
+fn table(runs: &[(u64, &StoredRun)]) -> Markup {
+    html! {
+        section {
+            h2 { "Runs" }
+            div.scroll { table.pairs {
+                thead { tr {
+                    (column("")) (column("Verdict")) (number_column("Seed")) (column("Time"))
+                    (number_column("Published")) (number_column("confirm p99")) (number_column("unavailable"))
+                    (column("Violations"))
+                } }
+                tbody { @for (time, run) in runs.iter().rev().take(ROWS_MAX) { (row(*time, run)) } }
+            } }
+        }
     }
-    out + "</tbody></table></div></section>"
+}
+
+fn row(time: u64, run: &StoredRun) -> Markup {
+    html! {
+        tr {
+            td { (compare_checkbox(&run.folder)) }
+            td { (verdict_link(run)) }
+            td.r { (run.seed) }
+            td { (timestamp(time)) }
+            td.r { (count(run.messages.published)) }
+            td.r { (run.latency.confirm.map_or("–".to_owned(), |confirm| duration(confirm.p99_ns))) }
+            td.r { (duration(run.latency.unavailable_max_ns)) }
+            td.what { (join(run.violated(), ", ")) @if let Some(bug) = &run.sabotage { " " code { (bug) } } }
+        }
+    }
 }
