@@ -11,14 +11,15 @@ use std::{
 
 use ferret_history::{ClusterView, EventKind, Nanos, NodeDown, Victim, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
-use ferret_run::faults::{blank_record, effect, victims, watch, watch::Watch, wording, wording::Named};
-use ferret_scenario::{Action, DrawnStep, DrawnTarget, Scenario, Step, Target, resolve};
+use ferret_run::{
+    engine::{BegunStep, Leaders, Roster, Scheduler},
+    faults::{effect, wording, wording::Named},
+};
+use ferret_scenario::{Action, Scenario};
 use warren_platform::NodeId;
 
 use super::{LiveError, clients::Cast, cluster::Cluster, deeds, deeds::Deed, wires::Way};
 
-/// A step whose queue has no leader waits at most so long for one.
-const TARGET_WAIT: Duration = Duration::from_secs(10);
 /// After this, an application's own queue is meant, whatever its name.
 const OWN_NAME_WAIT: Duration = Duration::from_secs(1);
 
@@ -44,14 +45,9 @@ struct Active {
 }
 
 pub struct Timeline {
-    scenario: Rc<Scenario>,
+    pub scheduler: Scheduler,
     recorder: Rc<Recorder>,
     view: Rc<RefCell<ClusterView>>,
-    origin: Nanos,
-    pending: Vec<(u32, DrawnStep)>,
-    /// Steps that wait for something to happen.
-    awaiting: Vec<(u32, DrawnStep)>,
-    watch: Watch,
     active: Vec<Active>,
     /// How many faults hold each node down.
     down: BTreeMap<NodeId, u32>,
@@ -59,9 +55,8 @@ pub struct Timeline {
     stopping: BTreeMap<NodeId, Nanos>,
     /// Machines without power, and the directions that are cut until they are back.
     dark: BTreeMap<NodeId, Vec<Way>>,
-    records: Vec<FaultRecord>,
     /// The scenario's own clients.
-    cast: Option<Cast>,
+    pub cast: Option<Cast>,
     seed: u64,
     /// Whether a fault may harm clients of any node. Warren promises to serve those that it does not touch.
     harms_all: bool,
@@ -73,42 +68,29 @@ pub struct Timeline {
 }
 
 impl Timeline {
-    /// Steps are timed from now.
-    pub fn begin(
+    pub fn new(
         scenario: Rc<Scenario>,
         recorder: Rc<Recorder>,
         view: Rc<RefCell<ClusterView>>,
-        cast: Option<Cast>,
         seed: u64,
         harms_all: bool,
     ) -> Self {
         let drawn = scenario.draw(seed);
-        let records = drawn.iter().map(|step| blank_record(&scenario, step)).collect();
-        let waits = |(_, step): &(u32, DrawnStep)| scenario.steps[step.step].trigger.is_some();
-        let (awaiting, mut pending): (Vec<_>, Vec<_>) = (0u32..).zip(drawn).partition(waits);
-        pending.sort_by_key(|(_, step)| step.at);
-        let origin = recorder.now();
-        let mut watch = Watch::default();
-        recorder.with(|history| watch.begin(history));
+        let scheduler = Scheduler::new(scenario, recorder.clone(), view.clone(), Leaders::Polled, drawn);
         let (active, down, stopping, dark) = (Vec::new(), BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         Self {
-            scenario,
+            scheduler,
             recorder,
             view,
-            origin,
-            pending,
-            awaiting,
-            watch,
             active,
             down,
             stopping,
             dark,
-            records,
-            cast,
+            cast: None,
             seed,
             harms_all,
             failed_boots: BTreeSet::new(),
-            paced_at: origin,
+            paced_at: Nanos::default(),
             delay: Duration::ZERO,
         }
     }
@@ -134,36 +116,17 @@ impl Timeline {
         while let Some(spent) = self.active.iter().position(|active| active.due.is_empty() && active.undo.is_empty()) {
             self.end(spent, cluster)?;
         }
-        let since = Duration::from_nanos(now.0 - self.origin.0);
-        self.arm(since);
-        while let Some((_, step)) = self.pending.first()
-            && step.at <= since
-        {
-            let waited = since - step.at;
-            if self.is_leaderless(step) && waited < TARGET_WAIT {
-                if waited > OWN_NAME_WAIT {
-                    self.take_their_queue();
-                }
-                break;
-            }
-            let (fault, step) = self.pending.remove(0);
-            self.begin_step(fault, &step, cluster)?;
+        self.scheduler.poll_triggers();
+        while let Some(due) = self.scheduler.next_due() {
+            let members = cluster.nodes();
+            let running = members.iter().copied().filter(|node| !self.is_down(*node)).collect();
+            let step = self.scheduler.begin_step(due, &Roster { members, running });
+            self.inject(step, cluster)?;
+        }
+        if self.cast.is_none() && self.scheduler.overdue() > Some(OWN_NAME_WAIT) {
+            self.scheduler.adopt_declared_queue();
         }
         Ok(())
-    }
-
-    /// Gives a time to the steps for which what they wait for has come.
-    fn arm(&mut self, since: Duration) {
-        if self.awaiting.is_empty() {
-            return;
-        }
-        self.recorder.with(|history| self.watch.look(history));
-        for queue in 0..self.scenario.queues.len() {
-            if let Some(leader) = self.leader(queue) {
-                self.watch.leads(queue, leader);
-            }
-        }
-        self.watch.arm(&self.scenario, since, &mut self.awaiting, &mut self.pending);
     }
 
     /// Ends every fault and starts every node.
@@ -177,43 +140,16 @@ impl Timeline {
         Ok(())
     }
 
-    /// Adds a step, `drawn` from now on; its number.
-    pub fn add(&mut self, mut step: Step, mut drawn: DrawnStep) -> usize {
-        let mut scenario = Scenario::clone(&self.scenario);
-        drawn.step = scenario.steps.len();
-        // It stands in no file.
-        (step.number, step.line) = (drawn.step as u32 + 1, 0);
-        drawn.at += Duration::from_nanos(self.recorder.now().0 - self.origin.0);
-        scenario.steps.push(step);
-        self.scenario = Rc::new(scenario);
-        self.records.push(blank_record(&self.scenario, &drawn));
-        let number = self.records.len() - 1;
-        if self.scenario.steps[drawn.step].trigger.is_some() {
-            self.awaiting.push((number as u32, drawn));
-            return number;
-        }
-        let place = self.pending.partition_point(|(_, other)| other.at <= drawn.at);
-        self.pending.insert(place, (number as u32, drawn));
-        number
-    }
-
-    /// Takes a step back that could not be done: it has no say in the verdict.
-    pub fn withdraw(&mut self, number: usize) {
-        self.pending.retain(|(fault, _)| *fault as usize != number);
-        self.awaiting.retain(|(fault, _)| *fault as usize != number);
-        self.records[number].may_miss = true;
-    }
-
     /// Whether the step has begun, with all that it does at once.
-    pub fn has_begun(&self, number: usize) -> bool {
-        let active = self.active.iter().find(|active| active.fault as usize == number);
+    pub fn has_begun(&self, number: u32) -> bool {
+        let active = self.active.iter().find(|active| active.fault == number);
         let is_done = |began: u64| active.is_none_or(|active| active.due.iter().all(|(at, _)| at.0 > began));
-        self.records.get(number).and_then(|record| record.began_ns).is_some_and(is_done)
+        self.scheduler.record(number).began_ns.is_some_and(is_done)
     }
 
     /// Ends a step that has met nobody, since its nodes are down; what is to be said of that.
-    pub fn end_idle(&mut self, number: usize, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
-        if let Some(position) = self.active.iter().position(|active| active.fault as usize == number) {
+    pub fn end_idle(&mut self, number: u32, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
+        if let Some(position) = self.active.iter().position(|active| active.fault == number) {
             let Active { action, done, .. } = &self.active[position];
             let nodes = wording::touched(action);
             let takes_down = matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
@@ -223,7 +159,7 @@ impl Timeline {
             }
             self.end(position, cluster)?;
         }
-        let FaultRecord { bit, effect, nodes, .. } = &self.records[number];
+        let FaultRecord { bit, effect, nodes, .. } = self.scheduler.record(number);
         let is_stopped = |node: &&NodeId| self.is_down(**node) && nodes.contains(&node.to_string());
         Ok((!bit).then(|| match self.down.keys().any(|node| is_stopped(&node)) {
             true => format!("nothing: {} does not run", nodes.join(", ")),
@@ -235,92 +171,13 @@ impl Timeline {
         self.down.get(&node).is_some_and(|faults| *faults > 0)
     }
 
-    pub fn record(&self, number: usize) -> Option<&FaultRecord> {
-        self.records.get(number)
-    }
-
-    /// What every step did up to now.
-    pub fn so_far(&self) -> Vec<FaultRecord> {
-        let mut records = self.records.clone();
-        for (fault, step) in &self.pending {
-            records[*fault as usize].effect = "the run ended before this step began".into();
-            if self.is_leaderless(step) {
-                records[*fault as usize].effect += ": nobody leads its queue, or no client has declared it";
-            }
-        }
-        for (fault, step) in &self.awaiting {
-            if let Some(trigger) = &self.scenario.steps[step.step].trigger {
-                let queue = |queue: usize| self.scenario.queues[queue].name.clone();
-                records[*fault as usize].effect = watch::never_came(trigger, &self.watch, queue);
-            }
-        }
-        records
-    }
-
-    fn leader(&self, queue: usize) -> Option<NodeId> {
-        self.view.borrow().leader(&self.scenario.queues[queue].name)
-    }
-
-    /// An application need not call its queue as the scenario does: if that has only one, which nobody has declared,
-    /// the application's own is meant, the first by name.
-    fn take_their_queue(&mut self) {
-        let view = self.view.borrow();
-        if let (None, [queue]) = (&self.cast, &self.scenario.queues[..])
-            && view.members(&queue.name).is_none()
-            && let Some(theirs) = view.queues().next()
-        {
-            let mut scenario = Scenario::clone(&self.scenario);
-            theirs.clone_into(&mut scenario.queues[0].name);
-            self.scenario = Rc::new(scenario);
-        }
-    }
-
-    fn is_leaderless(&self, step: &DrawnStep) -> bool {
-        let mut leaderless = false;
-        let _ = step.action.map(|targets| {
-            leaderless |= targets.iter().any(|target| match target {
-                DrawnTarget::Leader(queue)
-                | DrawnTarget::Followers(queue)
-                | DrawnTarget::OneFollower { queue, .. }
-                | DrawnTarget::OneLearner { queue, .. } => self.leader(*queue).is_none(),
-                DrawnTarget::Node(_) => false,
-            });
-        });
-        leaderless
-    }
-
-    fn name(&self, written: &[Target], drawn: &[DrawnTarget], nodes: &[NodeId]) -> Named {
-        let members = |queue: usize| {
-            let known = self.view.borrow().members(&self.scenario.queues[queue].name);
-            known.unwrap_or_else(|| [nodes.to_vec(), Vec::new()])
-        };
-        let followers = |target: &DrawnTarget| resolve(&[*target], |queue| self.leader(queue), members);
-        let queue = |queue: usize| self.scenario.queues[queue].name.clone();
-        wording::name(written, drawn, nodes.len(), queue, |queue| self.leader(queue), followers)
-    }
-
-    fn begin_step(&mut self, fault: u32, step: &DrawnStep, cluster: &mut Cluster) -> Result<(), LiveError> {
-        let (now, nodes) = (self.recorder.now(), cluster.nodes());
-        let mut written: Vec<Vec<Target>> = Vec::new();
-        let _ = self.scenario.steps[step.step].action.map(|targets| written.push(targets.clone()));
-        let mut written = written.iter();
-        let action =
-            step.action.map(|drawn| self.name(written.next().expect("as many as were drawn from"), drawn, &nodes));
-        let record = &mut self.records[fault as usize];
-        record.description = wording::describe(&action, step.lasts, &self.scenario.queues, &nodes);
-        if let Some(trigger) = &self.scenario.steps[step.step].trigger {
-            let queue = |queue: usize| self.scenario.queues[queue].name.clone();
-            record.description += &format!(", {}", watch::once(trigger, queue));
-        }
-        record.nodes = wording::touched(&action).iter().map(ToString::to_string).collect();
-        record.began_ns = Some(now.0);
-        self.recorder.record(EventKind::FaultBegan { fault });
-        let mut victims = self.recorder.with(|history| victims(&action, &nodes, history));
+    fn inject(&mut self, step: BegunStep, cluster: &mut Cluster) -> Result<(), LiveError> {
+        let BegunStep { fault, action, began, lasts, ends, .. } = step;
+        let nodes = cluster.nodes();
         if self.harms_all {
-            victims.extend(nodes.iter().copied().map(Victim::Node));
-        }
-        for victim in victims {
-            self.recorder.record(EventKind::FaultHits { fault, victim });
+            for &node in &nodes {
+                self.recorder.record(EventKind::FaultHits { fault, victim: Victim::Node(node) });
+            }
         }
         let mut done = Vec::new();
         match &action {
@@ -342,9 +199,8 @@ impl Timeline {
             }
             _ => {}
         }
-        let deeds = deeds::deeds(&action, step.lasts, &nodes);
-        let due = deeds.into_iter().map(|(after, deed)| (Nanos(now.0 + nanos(after)), deed)).collect();
-        let ends = step.lasts.map(|lasts| Nanos(now.0.saturating_add(nanos(lasts))));
+        let deeds = deeds::deeds(&action, lasts, &nodes);
+        let due = deeds.into_iter().map(|(after, deed)| (Nanos(began.0 + nanos(after)), deed)).collect();
         let ways = deeds::ways(&action, &nodes);
         let (held_before, felt_before) = (cluster.wires.held(&ways), self.felt(&action, cluster));
         self.active.push(Active { fault, action, ends, due, undo: Vec::new(), ways, held_before, felt_before, done });
@@ -514,13 +370,10 @@ impl Timeline {
         if held > 0 {
             done.push(format!("held up what was sent {held} time{}", if held == 1 { "" } else { "s" }));
         }
-        self.recorder.record(EventKind::FaultEnded { fault });
-        let record = &mut self.records[fault as usize];
-        record.ended_ns = Some(self.recorder.now().0);
-        record.bit = !done.is_empty();
-        record.effect = if !done.is_empty() {
+        self.scheduler.end_step(fault);
+        let description = if !done.is_empty() {
             done.join(", ")
-        } else if record.nodes.is_empty() {
+        } else if self.scheduler.record(fault).nodes.is_empty() {
             let view = self.view.borrow();
             let queues: Vec<&str> = view.queues().collect();
             match queues.is_empty() {
@@ -530,6 +383,7 @@ impl Timeline {
         } else {
             effect::nothing(action.kind()).to_owned()
         };
+        self.scheduler.set_effect(fault, !done.is_empty(), description);
         Ok(())
     }
 }

@@ -1,24 +1,26 @@
-//! What every run on real processes stands on: nodes that run, faults that come and go, and a clock.
+//! The backend for real processes: a running cluster, its faults and the real clock.
 
 use std::{
     collections::BTreeMap,
     path::Path,
     rc::Rc,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::AtomicBool,
     time::{Duration, Instant},
 };
 
 use ferret_history::{Event, EventKind, History, Nanos, nanos, recorder::Recorder};
 use ferret_reports::FaultRecord;
-use ferret_run::count_from;
-use ferret_scenario::{Action, DrawnStep, QueueKind, Scenario, Step};
+use ferret_run::{
+    count_from,
+    engine::{Backend, Faults, PhaseResult},
+};
+use ferret_scenario::{Action, QueueKind, Scenario};
 use serde_json::Value;
 use warren_platform::NodeId;
 use warren_types::ROOT;
 
 use super::{
     Broker, LiveError, READY_LIMIT, StartOptions, View,
-    clients::Cast,
     cluster::Cluster,
     existing,
     existing::Door,
@@ -55,14 +57,19 @@ pub struct Ground {
     /// When this machine itself stood still.
     pub standstills: Standstills,
     growth: Growth,
-    timeline: Option<Timeline>,
+    pub timeline: Timeline,
     declared_definitions: Option<Value>,
 }
 
 impl Ground {
     /// Starts the scenario's nodes for an application, waits until they serve, and loads `[cluster] definitions`.
-    pub async fn prepare(scenario: &Scenario, target: (&Broker, &Path), history: History) -> Result<Self, LiveError> {
-        let ground = Self::start(scenario, target, history, true).await?;
+    pub async fn prepare(
+        scenario: &Scenario,
+        seed: u64,
+        target: (&Broker, &Path),
+        history: History,
+    ) -> Result<Self, LiveError> {
+        let ground = Self::start(scenario, seed, target, history, true).await?;
         match (&ground.declared_definitions, target.0) {
             (None, _) => {}
             (Some(_), Broker::Existing(..)) => note(
@@ -82,10 +89,11 @@ impl Ground {
     /// Starts the nodes for the scenario's own clients. These declare their part of the definitions themselves.
     pub async fn prepare_for_own_clients(
         scenario: &Scenario,
+        seed: u64,
         target: (&Broker, &Path),
         history: History,
     ) -> Result<Self, LiveError> {
-        let ground = Self::start(scenario, target, history, false).await?;
+        let ground = Self::start(scenario, seed, target, history, false).await?;
         ground.await_writeback(target.0).await;
         Ok(ground)
     }
@@ -101,6 +109,7 @@ impl Ground {
 
     async fn start(
         scenario: &Scenario,
+        seed: u64,
         (broker, folder): (&Broker, &Path),
         history: History,
         has_app: bool,
@@ -141,7 +150,7 @@ impl Ground {
         let recorder = Rc::new(Recorder::new(history, move || Nanos(nanos(began.elapsed())), |_| {}));
         nodes.into_iter().for_each(|node| recorder.record(EventKind::NodeUp { node }));
         let standstills = Standstills::watch(folder, &recorder)?;
-        let (zero, timeline) = (Nanos::default(), None);
+        let timeline = Timeline::new(scenario.clone(), recorder.clone(), view.clone(), seed, !serves_untouched);
         Ok(Self {
             scenario,
             cluster,
@@ -151,7 +160,7 @@ impl Ground {
             recorder,
             view,
             began,
-            zero,
+            zero: Nanos::default(),
             standstills,
             growth: Growth::default(),
             timeline,
@@ -175,22 +184,81 @@ impl Ground {
         self.declared_definitions.clone()
     }
 
-    /// The total time for which rolling restarts have waited for nodes to stop and to boot.
-    pub fn timeline_delay(&self) -> Duration {
-        self.timeline.as_ref().map_or(Duration::ZERO, Timeline::delay)
+    /// Records the nodes whose process has exited.
+    fn record_exits(&mut self) -> Result<(), LiveError> {
+        for node in self.cluster.exited()? {
+            self.timeline.node_exited(node, &mut self.cluster);
+        }
+        Ok(())
     }
 
-    /// After the heal, waits until no node is booting, and prints the log tail of each node that failed to start.
-    /// Returns false if the run was interrupted.
-    pub async fn wait_for_boots(&mut self, stop: &AtomicBool) -> Result<bool, LiveError> {
-        let began = now();
-        // Without a majority, the remaining nodes cannot finish booting.
-        let has_majority = |cluster: &Cluster| cluster.without_process().count() * 2 < cluster.nodes().len();
-        while self.cluster.booting().next().is_some() && has_majority(&self.cluster) && began.elapsed() < READY_LIMIT {
-            if !self.wait(stop, STEP, false, || false).await? {
-                return Ok(false);
-            }
+    /// The history up to now, and what every step did.
+    pub fn so_far(&self) -> (History, Vec<FaultRecord>) {
+        let faults = self.timeline.scheduler.records();
+        let mut history = self.recorder.with(|history| history.clone());
+        history.events.push(Event { at: self.recorder.now(), kind: EventKind::Ended });
+        history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
+        (history, faults)
+    }
+
+    /// Ends the nodes; the history, and what every step did.
+    pub fn finish(self) -> (History, Vec<FaultRecord>) {
+        self.recorder.record(EventKind::Ended);
+        let mut faults = self.timeline.scheduler.records();
+        faults.iter_mut().for_each(|fault| count_from(fault, self.zero));
+        let mut history = self.recorder.finish();
+        history.samples = self.growth.finish();
+        history.count_from(self.zero);
+        history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
+        (history, faults)
+    }
+}
+
+impl Backend for Ground {
+    type Error = LiveError;
+
+    const START_TIMEOUT: Duration = Duration::from_secs(30);
+
+    fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    fn tick(&self) -> Duration {
+        STEP
+    }
+
+    async fn advance(&mut self, faults: Faults) -> PhaseResult<LiveError> {
+        self.record_exits()?;
+        self.growth.look(&self.cluster, self.recorder.now());
+        if faults == Faults::On {
+            self.timeline.act(&mut self.cluster)?;
         }
+        sleep(STEP).await;
+        self.recorder.end_tick();
+        Ok(())
+    }
+
+    fn begin_timeline(&mut self) {
+        self.timeline.scheduler.begin();
+    }
+
+    fn timeline_delay(&self) -> Duration {
+        self.timeline.delay()
+    }
+
+    fn end_faults(&mut self) -> Result<(), LiveError> {
+        // A node that has only just exited must be started too.
+        self.record_exits()?;
+        self.timeline.heal(&mut self.cluster)
+    }
+
+    /// Waits until no node is booting, and prints the log tail of each node that failed to start.
+    async fn wait_for_boots(&mut self, stop: &AtomicBool) -> PhaseResult<LiveError> {
+        // Without a majority, the remaining nodes cannot finish booting.
+        let is_over = |Self { cluster, .. }: &Self| {
+            cluster.booting().next().is_none() || cluster.without_process().count() * 2 >= cluster.nodes().len()
+        };
+        self.wait(stop, READY_LIMIT, Faults::Off, is_over).await?;
         for node in self.cluster.without_process() {
             note(&format!("{node} exited after the heal{}", log_tail(&self.cluster.log(node))));
         }
@@ -202,105 +270,7 @@ impl Ground {
                 self.recorder.record(EventKind::NodeUp { node });
             }
         }
-        Ok(true)
-    }
-
-    /// Begins the timeline: steps are timed from now. `cast`: the scenario's own clients, if they are there.
-    pub fn begin_faults(&mut self, seed: u64, cast: Option<Cast>) {
-        let (scenario, recorder, view) = (self.scenario.clone(), self.recorder.clone(), self.view.clone());
-        self.timeline = Some(Timeline::begin(scenario, recorder, view, cast, seed, !self.serves_untouched));
-    }
-
-    /// The load is over, and so is every fault.
-    pub fn heal(&mut self) -> Result<(), LiveError> {
-        self.recorder.record(EventKind::LoadStopped);
-        // Whoever has just ended is to be started too.
-        self.record_exits()?;
-        if let Some(timeline) = &mut self.timeline {
-            timeline.heal(&mut self.cluster)?;
-        }
-        self.recorder.record(EventKind::Healed);
         Ok(())
-    }
-
-    /// Records which nodes ended by themselves.
-    fn record_exits(&mut self) -> Result<(), LiveError> {
-        let exited = self.cluster.exited()?;
-        if let Some(timeline) = &mut self.timeline {
-            exited.into_iter().for_each(|node| timeline.node_exited(node, &mut self.cluster));
-        }
-        Ok(())
-    }
-
-    /// Waits for `limit`, or until `done`; while `acting`, the timeline goes on. False if it was told to stop.
-    pub async fn wait(
-        &mut self,
-        stop: &AtomicBool,
-        limit: Duration,
-        acting: bool,
-        mut done: impl FnMut() -> bool,
-    ) -> Result<bool, LiveError> {
-        let end = self.recorder.now().0.saturating_add(nanos(limit));
-        while self.recorder.now().0 < end && !done() {
-            if stop.load(Ordering::Relaxed) {
-                return Ok(false);
-            }
-            self.record_exits()?;
-            self.growth.look(&self.cluster, self.recorder.now());
-            if let Some(timeline) = self.timeline.as_mut().filter(|_| acting) {
-                timeline.act(&mut self.cluster)?;
-            }
-            sleep(STEP).await;
-            self.recorder.end_tick();
-        }
-        Ok(true)
-    }
-
-    /// Adds a step to the timeline, `drawn` from now on; its number, if the timeline has begun.
-    pub fn add_fault(&mut self, step: Step, drawn: DrawnStep) -> Option<usize> {
-        Some(self.timeline.as_mut()?.add(step, drawn))
-    }
-
-    /// Takes back a step that could not be done.
-    pub fn withdraw_fault(&mut self, number: usize) {
-        if let Some(timeline) = &mut self.timeline {
-            timeline.withdraw(number);
-        }
-    }
-
-    /// Whether a step has begun, with all that it does at once.
-    pub fn has_begun(&self, number: usize) -> bool {
-        self.timeline.as_ref().is_some_and(|timeline| timeline.has_begun(number))
-    }
-
-    /// Ends a step that has met nothing to change; what it says of that.
-    pub fn end_idle_fault(&mut self, number: usize) -> Result<Option<String>, LiveError> {
-        self.timeline.as_mut().map_or(Ok(None), |timeline| timeline.end_idle(number, &mut self.cluster))
-    }
-
-    pub fn fault(&self, number: usize) -> Option<&FaultRecord> {
-        self.timeline.as_ref()?.record(number)
-    }
-
-    /// The history up to now, and what every step did.
-    pub fn so_far(&self) -> (History, Vec<FaultRecord>) {
-        let faults = self.timeline.as_ref().map(Timeline::so_far).unwrap_or_default();
-        let mut history = self.recorder.with(|history| history.clone());
-        history.events.push(Event { at: self.recorder.now(), kind: EventKind::Ended });
-        history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
-        (history, faults)
-    }
-
-    /// Ends the nodes; the history, and what every step did.
-    pub fn finish(self) -> (History, Vec<FaultRecord>) {
-        self.recorder.record(EventKind::Ended);
-        let mut faults = self.timeline.as_ref().map(Timeline::so_far).unwrap_or_default();
-        faults.iter_mut().for_each(|fault| count_from(fault, self.zero));
-        let mut history = self.recorder.finish();
-        history.samples = self.growth.finish();
-        history.count_from(self.zero);
-        history.faults = faults.iter().map(|fault| fault.description.clone()).collect();
-        (history, faults)
     }
 }
 

@@ -1,26 +1,22 @@
-//! The scenario's own clients on real processes: start, load, heal, settle, drain, in the same order as in a
-//! simulation.
+//! Runs the scenario's built-in clients against real processes.
 
-use std::{cell::Cell, path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+use std::{path::Path, rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
-use ferret_history::nanos;
 use ferret_reports::Verdict;
+use ferret_run::{
+    engine::{BuiltinClients, run_phases},
+    progress::Progress,
+};
 use ferret_scenario::Scenario;
-use ferret_workload::{Floor, Phase, drain};
 use warren::platform::real::RealPlatform;
 use warren_platform::NodeId;
 
 use super::{
     Broker, Live, LiveError,
     clients::{Cast, Clients},
-    ground::{Ground, STEP},
+    ground::Ground,
     note, rabbitmq,
 };
-
-/// The load begins with the first publish, or after this.
-const START_LIMIT: Duration = Duration::from_secs(30);
-/// After the load, consumers get this much silence before they are sent home.
-const SETTLE_SILENCE: Duration = Duration::from_secs(1);
 
 /// Plays `scenario` with its own clients.
 pub async fn play(
@@ -29,8 +25,9 @@ pub async fn play(
     (broker, folder): (&Broker, &Path),
     stop: &AtomicBool,
 ) -> Result<Live, LiveError> {
-    let mut ground = Ground::prepare_for_own_clients(scenario, (broker, folder), ferret_run::names(scenario)).await?;
-    let complete = play_on(&mut ground, seed, folder, stop).await?;
+    let mut ground =
+        Ground::prepare_for_own_clients(scenario, seed, (broker, folder), ferret_run::names(scenario)).await?;
+    let complete = play_on(&mut ground, folder, stop).await?;
     let (broker, standstills, zero) = (ground.broker.clone(), ground.standstills.clone(), ground.zero);
     let booting: Vec<_> = ground.cluster.booting().filter(|_| complete).collect();
     let (history, faults) = ground.finish();
@@ -49,16 +46,9 @@ pub async fn play(
 }
 
 /// All phases; false if it was told to stop before the end.
-async fn play_on(ground: &mut Ground, seed: u64, folder: &Path, stop: &AtomicBool) -> Result<bool, LiveError> {
+async fn play_on(ground: &mut Ground, folder: &Path, stop: &AtomicBool) -> Result<bool, LiveError> {
     let (scenario, recorder) = (Rc::clone(&ground.scenario), Rc::clone(&ground.recorder));
-    let floor = Rc::new(Floor {
-        recorder: Rc::clone(&recorder),
-        phase: Cell::new(Phase::Load),
-        busy: Cell::new(0),
-        prepared: Cell::new(false),
-        load_began: Cell::new(None),
-        records_changes: scenario.needs_setup(),
-    });
+    let floor = BuiltinClients::initial_state(&scenario, &recorder);
     // Clients have no files; the folder only has to be somebody's.
     let folder = folder.join("clients");
     let platform =
@@ -69,48 +59,9 @@ async fn play_on(ground: &mut Ground, seed: u64, folder: &Path, stop: &AtomicBoo
     without_timeout.run.publish_timeout = Duration::MAX;
     let (groups, conducts) = ferret_run::add_clients(&*clients, &Rc::new(without_timeout), &floor, &ground.view);
     conducts.values().for_each(|conduct| conduct.watch_stalled_channels(scenario.run.publish_timeout));
-    if !ground.wait(stop, START_LIMIT, false, || recorder.milestones().published).await? {
-        return Ok(false);
-    }
-    ground.zero = recorder.now();
-    floor.load_began.set(Some(ground.zero));
-    ground.begin_faults(seed, Some(Cast { clients, groups, conducts }));
-    // The load is extended by the time for which rolling restarts wait, so that they reach every node.
-    while recorder.now().0 - ground.zero.0 < nanos(scenario.run.duration + ground.timeline_delay()) {
-        if !ground.wait(stop, STEP, true, || false).await? {
-            return Ok(false);
-        }
-    }
-    floor.phase.set(Phase::Settle);
-    ground.heal()?;
-    // The liveness bound counts from the moment at which the last node serves.
-    if !ground.wait_for_boots(stop).await? {
-        return Ok(false);
-    }
-    let healed = recorder.now();
-    let limit = scenario.run.liveness.max(SETTLE_SILENCE) + scenario.run.publish_timeout;
-    let (mut last_progress, mut silent_since) = (0, healed);
-    let settled = || {
-        let progress = recorder.progress();
-        if progress != last_progress {
-            (last_progress, silent_since) = (progress, recorder.now());
-        }
-        floor.busy.get() == 0 && recorder.now().0 - silent_since.0 >= nanos(SETTLE_SILENCE)
-    };
-    if !ground.wait(stop, limit, false, settled).await? {
-        return Ok(false);
-    }
-    // Consumers stay for the whole bound: those that are served must go on being served.
-    let due = healed.0 + nanos(scenario.run.liveness);
-    let rest = Duration::from_nanos(due.saturating_sub(recorder.now().0)) + STEP;
-    if !ground.wait(stop, rest, false, || false).await? {
-        return Ok(false);
-    }
-    floor.phase.set(Phase::Drain);
-    let limit = drain::longest(&scenario);
-    if !ground.wait(stop, limit, false, || recorder.milestones().drained).await? {
-        return Ok(false);
-    }
-    floor.phase.set(Phase::Done);
-    Ok(true)
+    ground.timeline.cast = Some(Cast { clients, groups, conducts });
+    let mut workload = BuiltinClients { scenario: &scenario, state: floor, stop };
+    let complete = run_phases(ground, &mut workload, &Progress::default()).await?;
+    ground.zero = workload.state.load_began.get().unwrap_or_default();
+    Ok(complete)
 }

@@ -5,6 +5,7 @@ mod bare;
 mod cast;
 mod clerk;
 mod effort;
+pub mod engine;
 mod events;
 pub mod faults;
 mod findings;

@@ -1,31 +1,33 @@
-//! The play: start, load, heal, settle, drain. The nemesis acts between the ticks.
+//! The simulation backend: builds the world of a scenario and steps it for the run engine.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     rc::Rc,
-    sync::atomic::{AtomicBool, Ordering},
+    sync::atomic::AtomicBool,
+    task::{Context, Poll, Waker},
     time::Duration,
 };
 
 use ferret_check::Invariant;
-use ferret_history::{ClusterView, Event, EventKind, History, Nanos, nanos, recorder::Recorder};
+use ferret_history::{ClusterView, Event, EventKind, History, Nanos, recorder::Recorder};
 use ferret_reports::{ChaosRecord, FaultRecord, InvariantResult};
 use ferret_scenario::Scenario;
 use ferret_sim::{
     ChaosCount, LogLine, MachineId, Packet, SimError, StreamConfig, TraceEvent, TraceMode, World, WorldConfig,
     stable_hash,
 };
-use ferret_workload::{Floor, Phase, drain};
+use ferret_workload::Floor;
 use warren_platform::{Chaos, GroupId, LogIndex, NodeId, Observation};
 
 use super::{RunOptions, cast, clerk::Handover, nodes, samples::Sampler, timeline::ClientRole};
-use crate::{faults::Nemesis, progress, progress::Progress};
+use crate::{
+    engine::{Backend, BuiltinClients, Faults, Halt, PhaseResult, run_phases},
+    faults::Nemesis,
+    progress::Progress,
+};
 
-/// A cluster that nobody could publish to within this time begins its load all the same.
-const START_LIMIT: Duration = Duration::from_secs(10);
-/// After the load, consumers get this much silence before they are sent home.
-const SETTLE_SILENCE: Duration = Duration::from_secs(1);
 /// The operator among the groups of clients: no name that a scenario can give.
 const OPERATOR: &str = "the operator";
 /// After the drain, replicas get this long to converge.
@@ -74,19 +76,17 @@ pub(super) fn play(
     stop: &AtomicBool,
     progress: &Progress,
 ) -> Played {
-    let mut stage = Stage { handover, ..Stage::new(scenario, seed, options) };
-    let until = options.until.map_or(Nanos(u64::MAX), |until| Nanos(nanos(until)));
-    let result = stage.play(StepLimits { stop, until, progress });
-    let stopped = matches!(result, Ok(End::Stopped));
-    Played { stopped, failure: result.err(), ..stage.finish() }
+    let mut stage = Stage { handover, ..Stage::new(scenario, seed, options, progress) };
+    let mut clients = BuiltinClients { scenario, state: Rc::clone(&stage.floor), stop };
+    let polled = pin!(run_phases(&mut stage, &mut clients, progress)).poll(&mut Context::from_waker(Waker::noop()));
+    let Poll::Ready(result) = polled else { unreachable!("a simulated tick never suspends") };
+    Played { stopped: matches!(result, Ok(false)), failure: result.err(), ..stage.finish() }
 }
 
-enum End {
-    Complete,
-    Stopped,
-}
-
-struct Stage {
+struct Stage<'a> {
+    progress: &'a Progress,
+    /// The run is interrupted this long after its load began.
+    until: Option<Duration>,
     scenario: Rc<Scenario>,
     world: World,
     recorder: Rc<Recorder>,
@@ -108,8 +108,8 @@ struct Stage {
 /// The last applied index of every replica.
 type Applied = BTreeMap<(GroupId, NodeId), LogIndex>;
 
-impl Stage {
-    fn new(scenario: &Scenario, seed: u64, options: &RunOptions) -> Self {
+impl<'a> Stage<'a> {
+    fn new(scenario: &Scenario, seed: u64, options: &RunOptions, progress: &'a Progress) -> Self {
         let scenario = Rc::new(scenario.clone());
         let (history, roles) = cast::names(&scenario);
         let view = Rc::new(RefCell::new(ClusterView::default()));
@@ -138,14 +138,7 @@ impl Stage {
         *recorder_cell.borrow_mut() = Some(recorder.clone());
         world.set_sabotage(scenario.sabotage);
         world.set_chaos(scenario.run.chaos);
-        let floor = Rc::new(Floor {
-            recorder: recorder.clone(),
-            phase: Cell::new(Phase::Load),
-            busy: Cell::new(0),
-            prepared: Cell::new(false),
-            load_began: Cell::new(None),
-            records_changes: scenario.needs_setup(),
-        });
+        let floor = BuiltinClients::initial_state(&scenario, &recorder);
         let nodes = nodes::add_nodes(&world, &scenario);
         let (mut clients, conducts) = cast::add_clients(&world, &scenario, &floor, &view);
         let (operator, its_machine) = cast::add_operator(&world, &scenario);
@@ -159,6 +152,8 @@ impl Stage {
         let (cast, cluster) = ((nodes.clone(), clients, conducts), (world.clone(), view.clone()));
         let nemesis = Nemesis::new(cluster, recorder.clone(), scenario.clone(), cast, operator, drawn);
         Self {
+            progress,
+            until: options.until,
             scenario,
             world,
             recorder,
@@ -173,64 +168,6 @@ impl Stage {
             sampler,
             handover: None,
         }
-    }
-
-    fn play(&mut self, mut steps: StepLimits<'_>) -> Result<End, SimError> {
-        let progress = steps.progress;
-        progress.enter(progress::Phase::Starting);
-        if !steps.run(self, START_LIMIT, |stage| stage.recorder.milestones().published)? {
-            return Ok(End::Stopped);
-        }
-        progress.enter(progress::Phase::Load);
-        self.floor.load_began.set(Some(self.world.now()));
-        self.nemesis.begin();
-        if !steps.run(self, self.scenario.run.duration, |_| false)? {
-            return Ok(End::Stopped);
-        }
-        self.recorder.record(EventKind::LoadStopped);
-        self.floor.phase.set(Phase::Settle);
-        self.nemesis.heal();
-        self.recorder.record(EventKind::Healed);
-        let healed = self.world.now();
-        if !self.settle(&mut steps, healed)? {
-            return Ok(End::Stopped);
-        }
-        // Consumers stay for the whole bound: those that are served must go on being served.
-        let due = healed.0 + nanos(self.scenario.run.liveness);
-        let rest = Duration::from_nanos(due.saturating_sub(self.world.now().0)) + self.scenario.run.tick;
-        if !steps.run(self, rest, |_| false)? {
-            return Ok(End::Stopped);
-        }
-        progress.enter(progress::Phase::Drain);
-        self.floor.phase.set(Phase::Drain);
-        if !steps.run(self, drain::longest(&self.scenario), |stage| stage.recorder.milestones().drained)? {
-            return Ok(End::Stopped);
-        }
-        if !steps.run(self, CONVERGE_LIMIT, Self::converged)? {
-            return Ok(End::Stopped);
-        }
-        // What the last clients held is given back by then.
-        if !steps.run(self, self.scenario.run.liveness / REST_PART + self.scenario.run.tick, |_| false)? {
-            return Ok(End::Stopped);
-        }
-        self.floor.phase.set(Phase::Done);
-        Ok(End::Complete)
-    }
-
-    /// Waits until publishers know their last outcomes and consumers have been idle for a while; at most as long as
-    /// the scenario allows for recovery.
-    fn settle(&mut self, steps: &mut StepLimits<'_>, healed: Nanos) -> Result<bool, SimError> {
-        let limit = self.scenario.run.liveness.max(SETTLE_SILENCE) + self.scenario.run.publish_timeout;
-        let mut last_progress = 0;
-        let mut silent_since = healed;
-        steps.run(self, limit, move |stage| {
-            let progress = stage.recorder.progress();
-            if progress != last_progress {
-                last_progress = progress;
-                silent_since = stage.world.now();
-            }
-            stage.floor.busy.get() == 0 && stage.world.now().0 - silent_since.0 >= nanos(SETTLE_SILENCE)
-        })
     }
 
     /// Whether every replica of every group on a running node has applied equally far.
@@ -270,9 +207,9 @@ impl Stage {
         let held = self.recorder.with(|history| history.events.len());
         let handover = self.handover.as_mut().filter(|handover| handover.is_due(held));
         let (Some(handover), Some(zero)) = (handover, self.floor.load_began.get()) else { return };
-        let mut batch = self.nemesis.release_history();
+        let mut batch = self.nemesis.scheduler.release_history();
         batch.count_from(zero);
-        batch.faults = self.nemesis.descriptions();
+        batch.faults = self.nemesis.scheduler.records().into_iter().map(|fault| fault.description).collect();
         handover.send(batch);
         self.world.forget_trace();
     }
@@ -337,39 +274,45 @@ fn chaos_record((point, ChaosCount { asked, fired }): (Chaos, ChaosCount)) -> Ch
     ChaosRecord { point: point.name().into(), sentence: point.describe().into(), asked, fired }
 }
 
-/// Steps the stage under the eyes of whoever may stop it.
-struct StepLimits<'a> {
-    stop: &'a AtomicBool,
-    /// Ends as if told to stop, so long after the load began.
-    until: Nanos,
-    progress: &'a Progress,
-}
+impl Backend for Stage<'_> {
+    type Error = SimError;
 
-impl StepLimits<'_> {
-    /// Steps for `limit` of virtual time, or until `done`. False if it was told to stop.
-    fn run(
-        &mut self,
-        stage: &mut Stage,
-        limit: Duration,
-        mut done: impl FnMut(&Stage) -> bool,
-    ) -> Result<bool, SimError> {
-        let end = Nanos(stage.world.now().0 + nanos(limit));
-        let loading = stage.floor.phase.get() == Phase::Load;
-        while stage.world.now() < end && !done(stage) {
-            let loaded = || stage.floor.load_began.get().map(|began| stage.world.now().since(began));
-            if self.stop.load(Ordering::Relaxed) || loaded().is_some_and(|loaded| loaded >= self.until) {
-                return Ok(false);
-            }
-            if loading {
-                stage.nemesis.act();
-            } else {
-                stage.nemesis.hear();
-            }
-            stage.step()?;
-            let began = stage.floor.load_began.get().unwrap_or(stage.world.now());
-            self.progress.set_virtual_time(Duration::from_nanos(stage.world.now().since(began).0));
+    const START_TIMEOUT: Duration = Duration::from_secs(10);
+
+    fn recorder(&self) -> &Recorder {
+        &self.recorder
+    }
+
+    fn tick(&self) -> Duration {
+        self.scenario.run.tick
+    }
+
+    async fn advance(&mut self, faults: Faults) -> PhaseResult<SimError> {
+        if self.until.is_some() && self.nemesis.scheduler.elapsed() >= self.until {
+            return Err(Halt::Interrupted);
         }
-        Ok(true)
+        match faults {
+            Faults::On => self.nemesis.act(),
+            Faults::Off => self.nemesis.hear(),
+        }
+        self.step()?;
+        self.progress.set_virtual_time(self.nemesis.scheduler.elapsed().unwrap_or_default());
+        Ok(())
+    }
+
+    fn begin_timeline(&mut self) {
+        self.nemesis.begin();
+    }
+
+    fn end_faults(&mut self) -> Result<(), SimError> {
+        self.nemesis.heal();
+        Ok(())
+    }
+
+    async fn wait_for_replicas(&mut self, stop: &AtomicBool) -> PhaseResult<SimError> {
+        self.wait(stop, CONVERGE_LIMIT, Faults::Off, Self::converged).await?;
+        // The queues need time to requeue the messages that the last clients held.
+        self.wait(stop, self.scenario.run.liveness / REST_PART + self.tick(), Faults::Off, |_| false).await
     }
 }
 

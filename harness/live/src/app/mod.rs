@@ -16,6 +16,7 @@ mod ledger;
 mod mark;
 mod message;
 mod pauses;
+mod phases;
 mod process;
 mod proxy;
 mod recording;
@@ -42,22 +43,20 @@ use std::{
 
 use ferret_history::History;
 use ferret_reports::{InvariantResult, InvariantVerdict, MessageLedger};
+use ferret_run::{engine::run_phases, progress::Progress};
 use ferret_scenario::Scenario;
 
 pub use self::findings::{REPEATS, UNCONFIRMED, were};
 use self::{
-    control::{Control, Wish},
+    control::Control,
+    phases::Application,
     recording::{Recorder, Recording},
     running::Running,
     session::Session,
     tls::Tls,
     topology::{Definitions, Exports},
 };
-use super::{
-    Broker, Live, LiveError,
-    ground::{Ground, STEP},
-    real,
-};
+use super::{Broker, Live, LiveError, ground::Ground};
 
 /// What a command may be asked to do, and what it is told.
 pub struct App<'a> {
@@ -73,11 +72,6 @@ pub struct App<'a> {
 /// What a command finds in its environment.
 pub const VARIABLES: [&str; 8] =
     ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT", "AMQPS_URL", "AMQPS_URLS", "AMQPS_CA", "FERRET_URL"];
-
-/// An application that does nothing with a broker within this time is played the timeline all the same.
-const START_LIMIT: Duration = Duration::from_secs(30);
-/// A command that was asked to end has so long to do it.
-const END_LIMIT: Duration = Duration::from_secs(10);
 
 /// Plays the scenario's timeline while the command runs, and does what it asks for.
 pub async fn play(
@@ -96,7 +90,7 @@ pub async fn play(
             source: io::Error::new(io::ErrorKind::NotFound, "there is no such program"),
         });
     }
-    let ground = Ground::prepare(scenario, (broker, folder), History::default()).await?;
+    let mut ground = Ground::prepare(scenario, seed, (broker, folder), History::default()).await?;
     let run = RandomState::new().hash_one(std::process::id()) as u32;
     let recorder = Recorder::new(ground.began, run, !matches!(broker, Broker::Existing(..)));
     let export = ground.definitions().await.or_else(|| ground.declared_definitions());
@@ -111,45 +105,14 @@ pub async fn play(
         urls.push(doors[&node].url(&address));
         addresses.push(address);
     }
-    let mut running = Running::start(app.command, &variables(app, &urls, &addresses[0], &control.url, &tls.authority))?;
-    let end = app.lasts.map(|lasts| real::now() + lasts);
-    let rest = || end.map_or(Duration::MAX, |end| end.saturating_duration_since(real::now()));
-    let mut session = Session { ground, recorder: Rc::clone(&recorder), exports, scenario, seed, broker };
-    let needs_attention = || control.is_asked() || recorder.read().amqp_1_client.is_some();
-    let begun = || recorder.read().is_active() || running.is_over() || needs_attention();
-    let mut complete = session.ground.wait(stop, START_LIMIT.min(rest()), false, begun).await?;
-    session.ground.begin_faults(seed, None);
-    while complete {
-        complete = session.ground.wait(stop, rest(), true, || running.is_over() || needs_attention()).await?;
-        let Some((wish, asker)) = control.next() else { break };
-        let is_last = wish == Wish::End;
-        let answer = session.answer(wish).await;
-        // Whoever has hung up needs no answer.
-        let _ = asker.send(answer.as_ref().cloned().map_err(ToString::to_string));
-        if let Err(error) = answer {
-            // The answer is written by another task, which ends with this one.
-            real::sleep(STEP).await;
-            return Err(error);
-        }
-        if is_last {
-            break;
-        }
-    }
-    let serves = app.command.is_empty();
-    // To stop somebody who serves is the way to end it.
-    complete |= serves;
-    let over = serves || running.is_over();
-    let ending = session.ending(serves || !over);
-    if !over {
-        running.ask_to_end();
-        session.ground.wait(&AtomicBool::new(false), END_LIMIT, true, || running.is_over()).await?;
-    }
-    let status = running.end();
-    session.heal().await?;
-    session.drain().await;
-    let is_judged = !serves || recorder.read().amqp_1_client.is_some();
-    let command = is_judged.then(|| command_result(status.filter(|_| over), &recorder.read(), complete));
-    Ok(session.judged(ending, command, !complete))
+    let running = Running::start(app.command, &variables(app, &urls, &addresses[0], &control.url, &tls.authority))?;
+    let session = Session { recorder: Rc::clone(&recorder), exports, scenario, seed, broker };
+    let mut application = Application::new(app, session, running, control, stop);
+    run_phases(&mut ground, &mut application, &Progress::default()).await?;
+    let Application { session, ending, status, complete, .. } = application;
+    let is_judged = !app.command.is_empty() || recorder.read().amqp_1_client.is_some();
+    let command = is_judged.then(|| command_result(status, &recorder.read(), complete));
+    Ok(session.judged(&ground, ending, command, !complete))
 }
 
 /// Whether there is such a program, at that path or where programs are looked for.

@@ -4,6 +4,7 @@ use std::{rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
 use ferret_history::{Nanos, nanos};
 use ferret_reports::{InvariantResult, InvariantVerdict, MessageLedger, RunRecord};
+use ferret_run::engine::{Backend, Faults, completed};
 use ferret_scenario::{Action, Partition, Scenario};
 use serde_json::{Value, json};
 
@@ -20,10 +21,7 @@ use super::{
     step,
     topology::{Definitions, Exports, Topology},
 };
-use crate::{
-    Broker, Live, LiveError,
-    ground::{Ground, STEP},
-};
+use crate::{Broker, Live, LiveError, ground::Ground};
 
 /// A node that was ended comes back within this time: RabbitMQ may take its time.
 const RETURN_LIMIT: Duration = Duration::from_secs(120);
@@ -34,7 +32,6 @@ const BEGIN_LIMIT: Duration = Duration::from_secs(11);
 const GRACE_MIN: Duration = Duration::from_secs(2);
 
 pub struct Session<'a> {
-    pub ground: Ground,
     pub recorder: Rc<Recorder>,
     pub exports: Exports,
     pub scenario: &'a Scenario,
@@ -44,67 +41,66 @@ pub struct Session<'a> {
 
 impl Session<'_> {
     /// Does what the application wishes for.
-    pub async fn answer(&mut self, wish: Wish) -> Result<Answer, LiveError> {
+    pub async fn answer(&mut self, ground: &mut Ground, wish: Wish) -> Result<Answer, LiveError> {
         match wish {
-            Wish::Fault(text) => self.begin_fault(&text).await,
+            Wish::Fault(text) => self.begin_fault(ground, &text).await,
             Wish::Heal => {
-                self.heal().await?;
+                ground.heal()?;
+                self.wait_for_nodes(ground).await?;
                 Ok(Ok(json!({ "healed": true })))
             }
             Wish::Verdict => {
                 let ending = self.ending(true);
-                self.heal().await?;
-                self.drain().await;
-                let (live, ledger) = self.judged(ending, None, false);
+                ground.heal()?;
+                self.wait_for_nodes(ground).await?;
+                self.drain(ground).await;
+                let (live, ledger) = self.judged(ground, ending, None, false);
                 Ok(Ok(summary(&live.record, &ledger)))
             }
             Wish::End => Ok(Ok(json!({ "ended": true }))),
         }
     }
 
-    async fn begin_fault(&mut self, text: &str) -> Result<Answer, LiveError> {
+    async fn begin_fault(&mut self, ground: &mut Ground, text: &str) -> Result<Answer, LiveError> {
         let (scenario, step) = match step::read(self.scenario, self.broker, text) {
             Ok(read) => read,
             Err(why) => return Ok(Err(why)),
         };
         let names_nodes = !matches!(step.action, Action::Heal | Action::Partition(Partition::Ring));
-        let drawn = scenario.draw(self.seed);
-        let Some(fault) = drawn.into_iter().next().and_then(|drawn| self.ground.add_fault(step, drawn)) else {
-            return Ok(Err("the faults have not begun yet: publish or consume first".to_owned()));
-        };
-        // Whoever hears of it finds it done.
-        let end = self.ground.recorder.now().0 + nanos(BEGIN_LIMIT);
-        while !self.ground.has_begun(fault) {
-            if self.ground.recorder.now().0 > end {
-                self.ground.withdraw_fault(fault);
-                return Ok(Err("it has not begun: who leads the queue is not known".to_owned()));
-            }
-            self.ground.wait(&AtomicBool::new(false), STEP, true, || false).await?;
+        // A restart is preceded by a kill that only makes the timeline valid.
+        let drawn = scenario.draw(self.seed).into_iter().find(|drawn| drawn.step + 1 == scenario.steps.len());
+        let Some(drawn) = drawn else { return Ok(Err("the step begins after the end of the run".to_owned())) };
+        let fault = ground.timeline.scheduler.add(step, drawn);
+        // The fault must be in effect when the application gets the response.
+        let has_begun = |ground: &Ground| ground.timeline.has_begun(fault);
+        completed(ground.wait(&AtomicBool::new(false), BEGIN_LIMIT, Faults::On, has_begun).await)?;
+        if !has_begun(ground) {
+            ground.timeline.scheduler.withdraw(fault);
+            return Ok(Err("it has not begun: who leads the queue is not known".to_owned()));
         }
-        if names_nodes && self.ground.fault(fault).is_some_and(|fault| fault.nodes.is_empty()) {
-            self.ground.withdraw_fault(fault);
+        if names_nodes && ground.timeline.scheduler.record(fault).nodes.is_empty() {
+            ground.timeline.scheduler.withdraw(fault);
             return Ok(Err("it hit no node: nobody leads its queue. Has a client declared it?".to_owned()));
         }
-        if let Some(nothing) = self.ground.end_idle_fault(fault)? {
-            self.ground.withdraw_fault(fault);
+        if let Some(nothing) = ground.timeline.end_idle(fault, &mut ground.cluster)? {
+            ground.timeline.scheduler.withdraw(fault);
             return Ok(Err(format!("it did {nothing}")));
         }
-        let description = self.ground.fault(fault).map(|fault| fault.description.clone());
+        let description = &ground.timeline.scheduler.record(fault).description;
         Ok(Ok(json!({ "fault": description })))
     }
 
-    /// Ends all faults, and waits until every node takes clients.
-    pub async fn heal(&mut self) -> Result<(), LiveError> {
-        let (nodes, limit) = (self.ground.cluster.nodes(), self.scenario.run.liveness.max(RETURN_LIMIT));
-        self.ground.heal()?;
+    /// After a heal, waits until every node accepts clients.
+    pub async fn wait_for_nodes(&self, ground: &mut Ground) -> Result<(), LiveError> {
+        let (nodes, limit) = (ground.cluster.nodes(), self.scenario.run.liveness.max(RETURN_LIMIT));
         // Each may have been about to end when it was taken for one that runs.
         for _ in &nodes {
-            match self.ground.cluster.ready(&nodes, limit).await {
-                Err(LiveError::Ended { .. }) => self.ground.heal()?,
+            match ground.cluster.ready(&nodes, limit).await {
+                Err(LiveError::Ended { .. }) => ground.heal()?,
                 other => return other,
             }
         }
-        self.ground.cluster.ready(&nodes, limit).await
+        ground.cluster.ready(&nodes, limit).await
     }
 
     /// The application's work ends now.
@@ -113,25 +109,31 @@ impl Session<'_> {
     }
 
     /// Reads the broker's definitions again, and empties the queues through the first node.
-    pub async fn drain(&mut self) {
-        let export = self.ground.definitions().await;
+    pub async fn drain(&mut self, ground: &Ground) {
+        let export = ground.definitions().await;
         self.exports.after = export.map(|export| Definitions::read(export, &mut self.recorder.write()));
-        let (of_cluster, faults) = self.ground.so_far();
-        let (node, door) = self.ground.doors().pop_first().expect("a cluster has a node");
-        let entrance = &self.ground.cluster.entrances[&node];
+        let (of_cluster, faults) = ground.so_far();
+        let (node, door) = ground.doors().pop_first().expect("a cluster has a node");
+        let entrance = &ground.cluster.entrances[&node];
         let drain = Drain { recorder: &self.recorder, node, entrance, login: Login::of_url(&door.url(entrance)) };
         let grace = nanos(self.scenario.run.liveness.max(GRACE_MIN));
         drain.run(&self.exports, &Disturbances::of(&faults, &of_cluster), grace).await;
     }
 
     /// Judges the run so far. `command` is the result of the application's command.
-    pub fn judged(&self, ending: Ending, command: Option<InvariantResult>, stopped: bool) -> (Live, MessageLedger) {
-        let (of_cluster, faults) = self.ground.so_far();
+    pub fn judged(
+        &self,
+        ground: &Ground,
+        ending: Ending,
+        command: Option<InvariantResult>,
+        stopped: bool,
+    ) -> (Live, MessageLedger) {
+        let (of_cluster, faults) = ground.so_far();
         let (recording, disturbances) = (&*self.recorder.read(), &Disturbances::of(&faults, &of_cluster));
         let evidence =
             Evidence { recording, topology: Topology::of(recording, &self.exports, disturbances), disturbances };
         let ledger = Ledger::of(&evidence);
-        let mut history = history(&ledger, self.ground.cluster.nodes());
+        let mut history = history(&ledger, ground.cluster.nodes());
         history.events.extend(of_cluster.events);
         history.events.sort_by_key(|event| event.at);
         history.faults = of_cluster.faults;
@@ -147,8 +149,8 @@ impl Session<'_> {
             stopped,
             standstills,
         );
-        record.broker = Some(self.ground.broker.clone());
-        self.ground.standstills.explain(&mut record, self.ground.zero);
+        record.broker = Some(ground.broker.clone());
+        ground.standstills.explain(&mut record, ground.zero);
         (Live { record, history }, ledger.table())
     }
 }

@@ -14,12 +14,12 @@ mod operator;
 mod pulse;
 mod slowed;
 mod victims;
-pub mod watch;
+pub(crate) mod watch;
 pub mod wording;
 
 pub use catalogue::{BEGINNINGS, CATALOGUE, Listed};
 pub use ferret_history::ClusterView;
 pub use holds::Conducts;
-pub use nemesis::{Nemesis, blank_record};
+pub use nemesis::Nemesis;
 pub use operator::Operator;
-pub use victims::victims;
+pub(crate) use victims::victims;

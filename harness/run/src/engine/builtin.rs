@@ -1,0 +1,78 @@
+//! The phases of a run with the scenario's own publishers and consumers.
+
+use std::{cell::Cell, rc::Rc, sync::atomic::AtomicBool, time::Duration};
+
+use ferret_history::{nanos, recorder::Recorder};
+use ferret_scenario::Scenario;
+use ferret_workload::{Floor, Phase, drain};
+
+use super::{Backend, Faults, PhaseResult, Workload};
+
+/// The clients count as idle after this time without a confirm or a delivery.
+const IDLE_TIME: Duration = Duration::from_secs(1);
+
+/// Moves the built-in clients through the phases. The backend runs their tasks.
+pub struct BuiltinClients<'a> {
+    pub scenario: &'a Scenario,
+    pub state: Rc<Floor>,
+    pub stop: &'a AtomicBool,
+}
+
+impl BuiltinClients<'_> {
+    /// Returns the state that the clients of a new run share.
+    pub fn initial_state(scenario: &Scenario, recorder: &Rc<Recorder>) -> Rc<Floor> {
+        Rc::new(Floor {
+            recorder: Rc::clone(recorder),
+            phase: Cell::new(Phase::Load),
+            busy: Cell::new(0),
+            prepared: Cell::new(false),
+            load_began: Cell::new(None),
+            records_changes: scenario.needs_setup(),
+        })
+    }
+}
+
+impl<B: Backend> Workload<B> for BuiltinClients<'_> {
+    async fn start(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
+        let recorder = &self.state.recorder;
+        backend.wait(self.stop, B::START_TIMEOUT, Faults::Off, |_| recorder.milestones().published).await?;
+        self.state.load_began.set(Some(recorder.now()));
+        Ok(())
+    }
+
+    async fn load(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
+        let (began, duration) = (backend.recorder().now(), self.scenario.run.duration);
+        let is_over =
+            |backend: &B| backend.recorder().now().since(began).0 >= nanos(duration + backend.timeline_delay());
+        backend.wait(self.stop, Duration::MAX, Faults::On, is_over).await?;
+        self.state.phase.set(Phase::Settle);
+        Ok(())
+    }
+
+    async fn settle(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
+        // The liveness bound counts from the moment at which the last node serves.
+        backend.wait_for_boots(self.stop).await?;
+        let (recorder, run) = (&self.state.recorder, &self.scenario.run);
+        let healed = recorder.now();
+        let (mut last_progress, mut idle_since) = (0, healed);
+        let is_idle = |_: &B| {
+            if recorder.progress() != last_progress {
+                (last_progress, idle_since) = (recorder.progress(), recorder.now());
+            }
+            self.state.busy.get() == 0 && recorder.now().since(idle_since).0 >= nanos(IDLE_TIME)
+        };
+        backend.wait(self.stop, run.liveness.max(IDLE_TIME) + run.publish_timeout, Faults::Off, is_idle).await?;
+        // Consumers stay for the whole liveness bound, so that the checkers can see whether deliveries stall.
+        let rest = run.liveness.saturating_sub(Duration::from_nanos(recorder.now().since(healed).0));
+        backend.wait(self.stop, rest + backend.tick(), Faults::Off, |_| false).await
+    }
+
+    async fn drain(&mut self, backend: &mut B) -> PhaseResult<B::Error> {
+        self.state.phase.set(Phase::Drain);
+        let is_drained = |_: &B| self.state.recorder.milestones().drained;
+        backend.wait(self.stop, drain::longest(self.scenario), Faults::Off, is_drained).await?;
+        backend.wait_for_replicas(self.stop).await?;
+        self.state.phase.set(Phase::Done);
+        Ok(())
+    }
+}

@@ -1,0 +1,326 @@
+//! Decides when each step of a timeline begins and which nodes it hits, and keeps the steps' records.
+//!
+//! The backend injects the fault, undoes it, and reports its effect.
+
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, time::Duration};
+
+use ferret_history::{ClusterView, EventKind, History, Nanos, nanos, recorder::Recorder};
+use ferret_reports::FaultRecord;
+use ferret_scenario::{Action, DrawnStep, DrawnTarget, Happening, Scenario, Step, Target, Trigger, resolve};
+use warren_platform::NodeId;
+
+use crate::faults::{
+    victims,
+    watch::{self, Watch},
+    wording::{self, Named},
+};
+
+/// The longest time for which a step waits for the queue of its target to have a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
+const NEVER_BEGAN: &str = "the run ended before this step began";
+
+/// The steps of one timeline. A step's fault number is the index of its record.
+pub struct Scheduler {
+    scenario: Rc<Scenario>,
+    recorder: Rc<Recorder>,
+    view: Rc<RefCell<ClusterView>>,
+    leaders: Leaders,
+    /// When the load began. No step begins before.
+    origin: Option<Nanos>,
+    /// Steps that have a time and have not begun, earliest first.
+    pending: Vec<(u32, DrawnStep)>,
+    /// Steps whose trigger has not fired.
+    awaiting: Vec<(u32, DrawnStep)>,
+    triggers: Watch,
+    records: Vec<FaultRecord>,
+}
+
+/// How a backend learns which node leads a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Leaders {
+    /// Nodes record each election in the history. Later steps overtake a step that waits for an election.
+    Observed,
+    /// The backend polls the nodes. A leader may exist and not be known yet, so the steps keep their order.
+    Polled,
+}
+
+/// The nodes at the moment when a step begins.
+pub struct Roster {
+    /// The cluster's members, sorted.
+    pub members: Vec<NodeId>,
+    /// The members whose process runs, sorted.
+    pub running: Vec<NodeId>,
+}
+
+/// A step that must be passed to [`Scheduler::begin_step`] now.
+pub struct DueStep {
+    fault: u32,
+    step: DrawnStep,
+}
+
+/// A fault for the backend to inject.
+pub struct BegunStep {
+    pub fault: u32,
+    pub action: Action<Named>,
+    pub began: Nanos,
+    pub lasts: Option<Duration>,
+    /// When the backend must undo the fault. `None`: at the heal.
+    pub ends: Option<Nanos>,
+    /// One note for each target that matched no node.
+    pub notes: Vec<String>,
+}
+
+impl Scheduler {
+    pub fn new(
+        scenario: Rc<Scenario>,
+        recorder: Rc<Recorder>,
+        view: Rc<RefCell<ClusterView>>,
+        leaders: Leaders,
+        steps: Vec<DrawnStep>,
+    ) -> Self {
+        let (pending, awaiting, records) = Default::default();
+        let mut scheduler = Self {
+            scenario,
+            recorder,
+            view,
+            leaders,
+            origin: None,
+            pending,
+            awaiting,
+            triggers: Watch::default(),
+            records,
+        };
+        for step in steps {
+            scheduler.enqueue(step);
+        }
+        scheduler
+    }
+
+    /// Starts the timeline's clock.
+    pub fn begin(&mut self) {
+        self.origin = Some(self.recorder.now());
+        self.recorder.with(|history| self.triggers.begin(history));
+    }
+
+    /// Returns the time since [`Self::begin`].
+    pub fn elapsed(&self) -> Option<Duration> {
+        Some(Duration::from_nanos(self.recorder.now().since(self.origin?).0))
+    }
+
+    /// Gives a time to the steps whose trigger has fired. Call it once between two ticks.
+    pub fn poll_triggers(&mut self) {
+        if self.awaiting.is_empty() {
+            return;
+        }
+        let Some(elapsed) = self.elapsed() else { return };
+        self.recorder.with(|history| self.triggers.look(history));
+        if self.leaders == Leaders::Polled {
+            for queue in 0..self.scenario.queues.len() {
+                if let Some(leader) = self.leader(queue) {
+                    self.triggers.leads(queue, leader);
+                }
+            }
+        }
+        self.triggers.arm(&self.scenario, elapsed, &mut self.awaiting, &mut self.pending);
+    }
+
+    /// Takes the earliest step that can begin now.
+    pub fn next_due(&mut self) -> Option<DueStep> {
+        let elapsed = self.elapsed()?;
+        for (position, (fault, step)) in self.pending.iter().enumerate() {
+            let waited = elapsed.checked_sub(step.at)?;
+            let Some(queue) = self.leaderless_queue(step).filter(|_| waited < LEADER_TIMEOUT) else {
+                let (fault, step) = self.pending.remove(position);
+                return Some(DueStep { fault, step });
+            };
+            if self.leaders == Leaders::Polled {
+                break;
+            }
+            self.records[*fault as usize].effect = format!("{NEVER_BEGAN}: {} had no leader", self.queue_name(queue));
+        }
+        None
+    }
+
+    /// Returns how long the earliest step is overdue, which it can only be for lack of a leader.
+    pub fn overdue(&self) -> Option<Duration> {
+        self.elapsed()?.checked_sub(self.pending.first()?.1.at)
+    }
+
+    /// Resolves the step's targets to nodes, and records that it began and which nodes and clients it may harm.
+    pub fn begin_step(&mut self, DueStep { fault, step }: DueStep, roster: &Roster) -> BegunStep {
+        let (began, written) = (self.recorder.now(), &self.scenario.steps[step.step]);
+        let waited = wording::length(self.elapsed().unwrap_or_default().saturating_sub(step.at));
+        let mut targets = Vec::new();
+        let _ = written.action.map(|target| targets.push(target.clone()));
+        let mut targets = targets.iter();
+        let mut unmatched = BTreeSet::new();
+        let action = step.action.map(|drawn| {
+            let target = targets.next().expect("a drawn step has the targets of its written step");
+            let resolved = self.resolve(target, &redirect_any(written, target, drawn, roster), roster);
+            unmatched.extend(resolved.nobody.iter().cloned());
+            resolved
+        });
+        let mut description = wording::describe(&action, step.lasts, &self.scenario.queues, &roster.members);
+        if let Some(trigger) = &written.trigger {
+            description += &format!(", {}", watch::once(trigger, |queue| self.queue_name(queue)));
+        }
+        let record = &mut self.records[fault as usize];
+        record.description = description;
+        record.nodes = wording::touched(&action).iter().map(ToString::to_string).collect();
+        record.began_ns = Some(began.0);
+        self.recorder.record(EventKind::FaultBegan { fault });
+        for victim in self.recorder.with(|history| victims(&action, &roster.members, history)) {
+            self.recorder.record(EventKind::FaultHits { fault, victim });
+        }
+        let ends = step.lasts.map(|lasts| Nanos(began.0.saturating_add(nanos(lasts))));
+        let notes = unmatched.into_iter().map(|reason| format!("{reason}, for {waited} now")).collect();
+        BegunStep { fault, action, began, lasts: step.lasts, ends, notes }
+    }
+
+    /// Records that the backend has undone a fault.
+    pub fn end_step(&mut self, fault: u32) {
+        self.recorder.record(EventKind::FaultEnded { fault });
+        self.records[fault as usize].ended_ns = Some(self.recorder.now().0);
+    }
+
+    /// Records whether a fault had an effect, with a description of the effect or of the reason for none.
+    pub fn set_effect(&mut self, fault: u32, had_effect: bool, description: String) {
+        let record = &mut self.records[fault as usize];
+        (record.bit, record.effect) = (had_effect, description);
+    }
+
+    /// Adds a step that is in no file, and returns its fault number. The time of `drawn` counts from now.
+    pub fn add(&mut self, step: Step, mut drawn: DrawnStep) -> u32 {
+        drawn.step = self.scenario.steps.len();
+        // A trigger adds the elapsed time when it fires.
+        if step.trigger.is_none() {
+            drawn.at += self.elapsed().unwrap_or_default();
+        }
+        Rc::make_mut(&mut self.scenario).steps.push(Step { number: drawn.step as u32 + 1, line: 0, ..step });
+        self.enqueue(drawn)
+    }
+
+    /// Cancels a step. Its lack of effect then does not fail the run.
+    pub fn withdraw(&mut self, fault: u32) {
+        self.pending.retain(|(other, _)| *other != fault);
+        self.awaiting.retain(|(other, _)| *other != fault);
+        self.records[fault as usize].may_miss = true;
+    }
+
+    /// If the scenario has one queue and no client has declared it, targets the cluster's first queue instead.
+    pub fn adopt_declared_queue(&mut self) {
+        let view = self.view.borrow();
+        if let [queue] = &self.scenario.queues[..]
+            && view.members(&queue.name).is_none()
+            && let Some(declared) = view.queues().next()
+        {
+            declared.clone_into(&mut Rc::make_mut(&mut self.scenario).queues[0].name);
+        }
+    }
+
+    /// Takes the events so far from the recorder, after the triggers have seen them. Call it between two ticks.
+    pub(crate) fn release_history(&mut self) -> History {
+        self.recorder.with(|history| self.triggers.look(history));
+        let batch = self.recorder.release();
+        self.triggers.released(batch.events.len());
+        batch
+    }
+
+    pub fn record(&self, fault: u32) -> &FaultRecord {
+        &self.records[fault as usize]
+    }
+
+    /// Returns the records as if the run ended now. A step that has not begun has the reason as its effect.
+    pub fn records(&self) -> Vec<FaultRecord> {
+        let mut records = self.records.clone();
+        for (fault, step) in &self.pending {
+            let effect = &mut records[*fault as usize].effect;
+            if self.leaders == Leaders::Polled && self.leaderless_queue(step).is_some() {
+                *effect = format!("{NEVER_BEGAN}: its queue has no leader, or no client has declared it");
+            } else if effect.is_empty() {
+                NEVER_BEGAN.clone_into(effect);
+            }
+        }
+        for (fault, step) in &self.awaiting {
+            let trigger = self.scenario.steps[step.step].trigger.as_ref().expect("an awaiting step has a trigger");
+            records[*fault as usize].effect =
+                watch::never_came(trigger, &self.triggers, |queue| self.queue_name(queue));
+        }
+        records
+    }
+
+    fn enqueue(&mut self, step: DrawnStep) -> u32 {
+        let (fault, written) = (self.records.len() as u32, &self.scenario.steps[step.step]);
+        self.records.push(FaultRecord {
+            step: written.number,
+            line: written.line,
+            kind: step.action.kind().into(),
+            description: step.action.kind().into(),
+            began_ns: None,
+            ended_ns: None,
+            nodes: Vec::new(),
+            effect: String::new(),
+            bit: false,
+            may_miss: written.may_miss,
+        });
+        if written.trigger.is_some() {
+            self.awaiting.push((fault, step));
+        } else {
+            let position = self.pending.partition_point(|(_, other)| other.at <= step.at);
+            self.pending.insert(position, (fault, step));
+        }
+        fault
+    }
+
+    /// Returns the first queue that the step's targets refer to and that has no leader.
+    fn leaderless_queue(&self, step: &DrawnStep) -> Option<usize> {
+        let mut queues = BTreeSet::new();
+        let _ = step.action.map(|targets| {
+            queues.extend(targets.iter().filter_map(|target| match target {
+                DrawnTarget::Leader(queue)
+                | DrawnTarget::Followers(queue)
+                | DrawnTarget::OneFollower { queue, .. }
+                | DrawnTarget::OneLearner { queue, .. } => Some(*queue),
+                DrawnTarget::Node(_) => None,
+            }));
+        });
+        queues.into_iter().find(|queue| self.leader(*queue).is_none())
+    }
+
+    fn resolve(&self, written: &[Target], drawn: &[DrawnTarget], roster: &Roster) -> Named {
+        let replicas = |queue: usize| {
+            let known = self.view.borrow().members(&self.scenario.queues[queue].name);
+            known.unwrap_or_else(|| [roster.members.clone(), Vec::new()])
+        };
+        let leader = |queue| self.leader(queue);
+        let followers = |target: &DrawnTarget| resolve(&[*target], leader, replicas);
+        let size = self.scenario.cluster.node_ids().count();
+        wording::name(written, drawn, size, |queue| self.queue_name(queue), leader, followers)
+    }
+
+    fn leader(&self, queue: usize) -> Option<NodeId> {
+        self.view.borrow().leader(&self.scenario.queues[queue].name)
+    }
+
+    fn queue_name(&self, queue: usize) -> String {
+        self.scenario.queues[queue].name.clone()
+    }
+}
+
+/// Replaces the node that was drawn for `any` before the run by the next running node, if it has become unsuitable.
+///
+/// A node is unsuitable if it has left the cluster. If the step waited for a node to go down, a stopped node is
+/// unsuitable too, unless the fault also applies to stopped nodes.
+fn redirect_any(step: &Step, written: &[Target], drawn: &[DrawnTarget], roster: &Roster) -> Vec<DrawnTarget> {
+    let must_run =
+        matches!(step.trigger, Some(Trigger::Happened(Happening::Down(_)))) && !step.action.is_for_the_down();
+    let suitable = if must_run { &roster.running } else { &roster.members };
+    match (written, drawn) {
+        ([Target::Any], [DrawnTarget::Node(node)]) if !suitable.contains(node) => {
+            let next = roster.running.iter().find(|other| *other > node).or(roster.running.first());
+            vec![DrawnTarget::Node(*next.unwrap_or(node))]
+        }
+        _ => drawn.to_vec(),
+    }
+}
