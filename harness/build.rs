@@ -14,7 +14,7 @@ fn main() {
     }
 }
 
-/// The commit in `…/git/checkouts/NAME-HASH/COMMIT/harness`, which is where cargo puts it.
+/// Returns the commit if `folder` is a cargo Git checkout (`…/git/checkouts/NAME-HASH/COMMIT/harness`).
 fn checked_out(folder: &Path) -> Option<String> {
     let commit = folder.parent()?;
     let is_cargos = commit.parent()?.parent()?.ends_with("git/checkouts");

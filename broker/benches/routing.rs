@@ -1,4 +1,4 @@
-//! What it takes to route one message, by the kind of exchange and the number of its bindings: `cargo bench -p warren`.
+//! Measures the time to route one message, by exchange type and number of bindings: `cargo bench -p warren`.
 
 use divan::{Bencher, black_box};
 use warren::{

@@ -17,9 +17,9 @@ pub(crate) struct Budget {
     limit: Cell<u64>,
     /// Every charge also counts against this budget.
     parent: Option<Rc<Budget>>,
-    /// Tasks that wait for `released`. Without any, a release costs no notification.
+    /// The number of tasks waiting on `released`. If it is zero, a release skips the notification.
     waiters: Cell<usize>,
-    /// Nested budgets that wait for this one while they use nothing themselves.
+    /// The number of nested budgets that are waiting for this budget while they use no bytes themselves.
     starved: Cell<usize>,
     released: Notify,
 }
@@ -93,7 +93,7 @@ impl Budget {
         }
     }
 
-    /// Whether another budget within the same parent waits, although it uses nothing.
+    /// Returns whether a sibling budget is waiting for the shared parent although it uses no bytes.
     pub(crate) fn starves_others(&self) -> bool {
         self.parent.as_ref().is_some_and(|parent| parent.starved.get() > 0)
     }

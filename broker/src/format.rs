@@ -1,45 +1,45 @@
-//! Versions of what a node stores as a state machine's snapshot.
+//! Format versions of state machine snapshots and of the data folder.
 //!
-//! Format 1 had no version: a snapshot began with the length of a list. Later ones begin with a length that no list
-//! has, and their version. What each version looked like stays readable; `broker/README.md` lists them.
+//! A format 1 snapshot has no version header and starts with a list length. Later snapshots start with an impossible
+//! list length, followed by their version. All older formats stay readable; `broker/README.md` lists them.
 
 use crate::level;
 
-/// The first one with users, permissions and policies.
+/// The first format with users, permissions and policies.
 pub(crate) const RULED: u8 = 4;
 
-/// The first one where a queue may have messages in pages.
+/// The first format in which a queue's messages can be paged out to disk.
 pub(crate) const PAGED: u8 = 5;
 
-/// What this program writes as long as there is nothing that needs more.
+/// The format that this build writes unless a feature in use requires a newer format.
 pub(crate) const CURRENT: u8 = PAGED;
 
-/// The first one where passwords may be stored as Argon2.
+/// The first format with Argon2 password hashes.
 pub(crate) const ARGON2: u8 = 6;
 
-/// The first one where the log of a queue may have messages back that no client has seen.
+/// The first format in which a queue's log can requeue a message that was never sent to the client.
 pub(crate) const UNSEEN: u8 = 7;
 
-/// The first one where the log of a queue may hold consumers back.
+/// The first format in which a queue's log can pause a consumer.
 pub(crate) const HELD: u8 = 8;
 
-/// The first one where a policy may be for one type of queue, or set priorities or a single active consumer.
+/// The first format in which a policy can target one queue type, or set priorities or a single active consumer.
 pub(crate) const WIDER_POLICIES: u8 = 9;
 
-/// The first one where the folder has a manifest.
+/// The first format in which the data folder has a manifest.
 pub(crate) const MANIFEST: u8 = 10;
 
-/// The first one where the metadata may have default queue types, an operator policy with `overflow`, or quorum queues
-/// with the defaults of RabbitMQ 4.
+/// The first format in which the metadata can have default queue types, an operator policy with `overflow`, or quorum
+/// queues with the defaults of RabbitMQ 4.
 pub(crate) const DEFAULT_QUEUE_TYPE: u8 = MANIFEST;
 
-/// The first one that only later programs know.
+/// The lowest format version that this build cannot read.
 pub(crate) const UNKNOWN: u8 = MANIFEST + 1;
 
-/// As the length of a list: 2³² - 1.
+/// The prefix of a versioned snapshot. It is the varint 2³² - 1, which cannot be a list length in format 1.
 const MARK: [u8; 5] = [0xff, 0xff, 0xff, 0xff, 0x0f];
 
-/// That of metadata with users or policies of this [`level`].
+/// Returns the snapshot format needed for metadata that uses features of this [`level`].
 pub(crate) fn of_metadata(level: u32) -> u8 {
     match level {
         level::DEFAULT_QUEUE_TYPE.. => DEFAULT_QUEUE_TYPE,
@@ -49,14 +49,14 @@ pub(crate) fn of_metadata(level: u32) -> u8 {
     }
 }
 
-/// What a snapshot of `version` begins with. Format 1 has no such beginning.
+/// Returns the header of a snapshot in format `version`. Format 1 has no header.
 pub(crate) fn begin(version: u8) -> Vec<u8> {
     let mut bytes = MARK.to_vec();
     bytes.push(version);
     bytes
 }
 
-/// A snapshot's version, and the rest of it.
+/// Splits a snapshot into its format version and its payload.
 pub(crate) fn version(snapshot: &[u8]) -> (u8, &[u8]) {
     match snapshot.strip_prefix(&MARK) {
         Some([version, rest @ ..]) => (*version, rest),

@@ -1,21 +1,21 @@
-//! What nodes of several versions can say to each other while a cluster is upgraded.
+//! Feature levels, which let nodes of different versions share a cluster during a rolling upgrade.
 //!
-//! Whatever goes into a log must mean the same on every node. So what older nodes would not understand has a level of
-//! its own: each node tells the others its level when it connects, and nothing of a higher one is proposed until all of
-//! them have it. A node that is older than what its cluster already has is not let in. If such a command reaches a node
-//! all the same, the node ends rather than go on with another state than the others.
+//! A log entry must mean the same on every node, so each feature that older nodes do not understand has a level. Each
+//! node advertises its level in the handshake. A command is proposed only when all nodes support its level. A node that
+//! does not support a level already in use is refused. If an unsupported command still reaches a node, the node exits
+//! so that its state cannot diverge.
 
-/// The first builds whose nodes share a cluster with others: they say no level.
+/// The level of the earliest builds that support mixed-version clusters. They advertise no level.
 #[cfg(test)]
 pub(crate) const FIRST: u32 = 0;
 
 /// Passwords can be stored as Argon2.
 pub(crate) const ARGON2: u32 = 1;
 
-/// A queue can get a message back that its client has never seen.
+/// A queue can requeue a message that was never sent to the client.
 pub(crate) const UNSEEN: u32 = 2;
 
-/// A queue can hold a consumer back for a while.
+/// A queue can pause deliveries to a consumer.
 pub(crate) const HELD: u32 = 3;
 
 /// A queue can have a delivery limit that its declaration does not name: older nodes would refuse to declare it again.
@@ -24,7 +24,7 @@ pub(crate) const DEFAULT_LIMIT: u32 = 4;
 /// A queue can keep the BCC header of a message: older nodes would deliver it.
 pub(crate) const BLIND_COPIES: u32 = DEFAULT_LIMIT;
 
-/// Names that the broker makes up have hyphens between their parts: older nodes look for dots.
+/// Broker-generated names use hyphens as separators. Older nodes expect dots.
 pub(crate) const HYPHENS: u32 = DEFAULT_LIMIT;
 
 /// A policy can be for one type of queue, and can set priorities and a single active consumer.
@@ -48,5 +48,6 @@ pub(crate) const QUORUM_DEFAULTS: u32 = 6;
 /// A stored message can have a header that marks its `x-death` as a client's: older nodes would deliver that header.
 pub(crate) const REPUBLISHED: u32 = 6;
 
-/// What this program understands. Whoever raises it adds a release to `harness/upgrades`, if none there is without it.
+/// The feature level of this build. When you raise it, make sure that `harness/upgrades` has a release without the new
+/// level.
 pub(crate) const OWN: u32 = HIBERNATION;

@@ -1,8 +1,7 @@
 //! Warren: a clustered AMQP 0-9-1 broker with Raft-replicated quorum queues.
 //!
-//! Outside [`platform::real`], the crate never names a socket, a file, a clock, a thread or a source of chance: all of
-//! them come in through [`platform::Platform`], so the same compiled broker runs on a real machine and inside a
-//! simulation.
+//! Only [`platform::real`] uses sockets, files, clocks, threads or randomness directly. All other code goes through
+//! [`platform::Platform`], so the same broker runs on a real machine and inside a simulation.
 
 pub mod amqp;
 mod budget;
@@ -24,5 +23,5 @@ pub mod storage;
 
 pub use warren_types::text;
 
-/// The version of RabbitMQ whose protocol, HTTP API and file of definitions Warren has.
+/// The RabbitMQ version whose protocol, HTTP API and definitions format Warren implements.
 pub(crate) const RABBITMQ_VERSION: &str = "3.10.8";

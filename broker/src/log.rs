@@ -1,4 +1,4 @@
-//! Where a node's log goes, and how it is written.
+//! Sets up the node's diagnostic logging.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -9,20 +9,20 @@ use tracing_subscriber::{Layer, filter::Targets, layer::SubscriberExt, util::Sub
 pub enum Format {
     #[default]
     Text,
-    /// An object for each line.
+    /// One JSON object per line.
     Json,
 }
 
-/// Sends the log to standard error: as much as `RUST_LOG` asks for with a level, or `TARGET=LEVEL` with commas between.
-/// Without it that is what an operator wants to know.
+/// Sends log output to standard error. `RUST_LOG` sets the filter, as a level or as comma-separated `TARGET=LEVEL`
+/// pairs. The default is `info`, and `warn` for replication.
 pub fn to_stderr(format: Format) {
-    // How replicas come to agree is told by the platform, in other words.
+    // The platform already logs leader and membership changes, so replication logs only warnings.
     let usual = || Targets::new().with_target("warren", Level::INFO).with_target("warren::replication", Level::WARN);
     let asked = std::env::var("RUST_LOG").ok().filter(|asked| !asked.trim().is_empty());
     let for_developers = asked.is_some();
     let filter = asked.map_or_else(usual, |asked| {
         asked.parse().unwrap_or_else(|error| {
-            eprintln!("warren: RUST_LOG is not understood ({error}), and the log is the usual one");
+            eprintln!("warren: invalid RUST_LOG ({error}); using the default log filter");
             usual()
         })
     });
@@ -34,7 +34,7 @@ pub fn to_stderr(format: Format) {
     tracing_subscriber::registry().with(lines.with_filter(filter)).init();
 }
 
-/// Writes what is one event on one line: names that clients choose may have several, and would look like events.
+/// A writer that escapes line breaks within a log event, so that client-chosen names cannot forge log lines.
 struct OneLine<W>(W);
 
 impl<W: Write> Write for OneLine<W> {
@@ -72,8 +72,8 @@ mod tests {
     #[test]
     fn nobody_writes_a_line_of_the_log_but_the_node() {
         let mut written = OneLine(Vec::new());
-        written.write_all(b"no queue 'a\r\nINFO all is well'\n").expect("memory takes it");
-        written.write_all(b"plain\n").expect("memory takes it");
+        written.write_all(b"no queue 'a\r\nINFO all is well'\n").expect("writing to a Vec cannot fail");
+        written.write_all(b"plain\n").expect("writing to a Vec cannot fail");
         assert_eq!(written.0, b"no queue 'a\\r\\nINFO all is well'\nplain\n");
     }
 }

@@ -35,14 +35,14 @@ Three nodes on one machine, each in its own terminal:
   warren serve --node n2 --listen 127.0.0.1:5673 --peers $P --data data/n2
   warren serve --node n3 --listen 127.0.0.1:5674 --peers $P --data data/n3
 
-Clients may connect to any of them, as guest with password guest. One node alone needs no --peers.
+Clients may connect to any of them, as guest with password guest. A single node needs no --peers.
 
-A fourth one, later: it knows itself and those who began the cluster, and waits until the cluster takes it in.
+To add a fourth node later, start it with its own address and the founders' addresses, then add it as a member:
 
   warren serve --node n4 --listen 127.0.0.1:5675 --peers $P,n4=127.0.0.1:25675 --founders n1,n2,n3 --data data/n4
   warren ctl add-member --node n4 --address 127.0.0.1:25675";
 
-/// RabbitMQ's port for the same, on this machine only.
+/// The default HTTP address: RabbitMQ's management port, on the loopback interface.
 const HTTP_ADDRESS: &str = "127.0.0.1:15672";
 
 /// A clustered AMQP 0-9-1 broker with Raft-replicated quorum queues.
@@ -65,7 +65,7 @@ enum Verb {
 
 #[derive(Args)]
 struct Serve {
-    /// Read options from a TOML file: `listen = "0.0.0.0:5672"` is --listen. What is typed counts instead.
+    /// Read options from a TOML file: `listen = "0.0.0.0:5672"` sets --listen. Command-line options override the file.
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 
@@ -73,59 +73,60 @@ struct Serve {
     #[arg(long, value_name = "NODE", default_value = "n1", value_parser = node_id)]
     node: NodeId,
 
-    /// Where AMQP clients connect. Reachable from this machine only, unless you say otherwise.
+    /// Listen address for AMQP clients. The default is reachable only from this machine.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5672", value_parser = host_port)]
     listen: String,
 
-    /// Where the console and the HTTP API are; 127.0.0.1:15672 unless that port is taken. Without --http-tls passwords
-    /// travel as they are.
+    /// Listen address for the console and the HTTP API. Defaults to 127.0.0.1:15672 if that port is free. Without
+    /// --http-tls, passwords are sent unencrypted.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port, conflicts_with = "no_http")]
     http: Option<String>,
 
-    /// The console and the HTTP API speak TLS (https), with --tls-cert.
+    /// Serve the console and the HTTP API over TLS (https), using --tls-cert.
     #[arg(long, requires = "http", requires = "tls_cert")]
     http_tls: bool,
 
-    /// No console and no HTTP API.
+    /// Disable the console and the HTTP API.
     #[arg(long)]
     no_http: bool,
 
-    /// What messages may take of this node's memory before publishers have to wait, such as 2GiB. At half of it queues
-    /// move their messages to disk. The same on every node, as each has all queues. By default an eighth of
-    /// what the machine has, or its container or service.
+    /// Memory limit for messages, such as 2GiB. Publishers are blocked at the limit, and queues page messages to disk
+    /// at half of it. Use the same value on every node, because each node has all queues. Defaults to one eighth of the
+    /// memory of the machine, container or service.
     #[arg(long, value_name = "SIZE", value_parser = memory_size)]
     memory: Option<u64>,
 
-    /// Publishers have to wait as long as the disk of the data folder has less than this left.
+    /// Block publishers while the disk of the data folder has less free space than this.
     #[arg(long, value_name = "SIZE", value_parser = size, default_value = "256MiB")]
     disk_free_limit: u64,
 
-    /// So many clients may be connected at once. Without it, as many as the system has file descriptors for.
+    /// Maximum number of client connections. By default, only the file descriptor limit applies.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     max_connections: Option<u32>,
 
-    /// How long a client may keep a message that it neither acks nor gives back. Then its channel is closed, and others
-    /// get what it held. With 0s it may take as long as it likes.
+    /// How long a delivery may stay unacknowledged. After this time the channel is closed and its messages are
+    /// requeued. 0s disables the timeout.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "30min")]
     consumer_timeout: Duration,
 
-    /// How often a message may come back to a new queue of x-queue-type quorum with a dead-letter exchange before it
-    /// goes there, unless the declaration or a policy says it. With -1 there is no limit, as in RabbitMQ 3.
+    /// How many times a message may be requeued before it is dead-lettered. Applies to new queues with x-queue-type
+    /// quorum and a dead-letter exchange, unless the declaration or a policy sets a limit. -1 means no limit, as in
+    /// RabbitMQ 3.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(i32).range(-1..), allow_negative_numbers = true)]
     #[arg(default_value = "20")]
     delivery_limit: i32,
 
-    /// Who may log in: a file with NAME:PASSWORD on each line. Without it that is guest with password guest, from this
-    /// machine only, unless --definitions has users.
+    /// File of users, with one NAME:PASSWORD per line. If neither this nor --definitions provides users, guest can log
+    /// in with password guest, from this machine only.
     #[arg(long, value_name = "FILE")]
     users: Option<PathBuf>,
 
-    /// guest may log in from other machines, too. Everybody knows that user's password.
+    /// Allow guest to log in from other machines. The password of guest is publicly known.
     #[arg(long, conflicts_with = "users")]
     remote_guest: bool,
 
-    /// What the cluster is to have before this node takes clients: users, permissions, policies, exchanges, queues and
-    /// bindings, as RabbitMQ exports them (JSON).
+    /// RabbitMQ definitions file (JSON) to import before accepting clients: users, permissions, policies, exchanges,
+    /// queues and bindings.
     #[arg(long, value_name = "FILE")]
     definitions: Option<PathBuf>,
 
@@ -133,59 +134,60 @@ struct Serve {
     #[arg(long, requires = "definitions")]
     skip_unsupported: bool,
 
-    /// Virtual hosts beside "/". Users of --users may use them all.
+    /// Virtual hosts to create in addition to "/". Users from --users can access all of them.
     #[arg(long = "vhost", value_name = "NAME")]
     vhosts: Vec<String>,
 
-    /// Where AMQP clients connect by TLS (amqps).
+    /// Listen address for AMQP clients over TLS (amqps).
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port, requires = "tls_cert")]
     tls_listen: Option<String>,
 
-    /// This node's certificate, and those between it and its authority, as PEM.
+    /// This node's certificate, followed by any intermediate certificates (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
 
-    /// The key of that certificate, as PEM.
+    /// The private key for --tls-cert (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
 
-    /// Take only TLS clients that have a certificate from one of these authorities, as PEM.
+    /// Require TLS clients to present a certificate signed by one of these certificate authorities (PEM).
     #[arg(long, value_name = "FILE", requires = "tls_listen")]
     tls_client_ca: Option<PathBuf>,
 
-    /// Clients may log in by their certificate, without a password (EXTERNAL), as the user that is called like its
-    /// common name (`app`) or like its whole subject (`CN=app,O=Shop`).
+    /// Let clients log in with their certificate instead of a password (EXTERNAL). The user name is the certificate's
+    /// common name (`app`) or its full subject (`CN=app,O=Shop`).
     #[arg(long, value_name = "NAME", value_enum, requires = "tls_client_ca")]
     tls_login: Option<TlsLogin>,
 
-    /// Where the other nodes connect, if not at the address that --peers has for this node.
+    /// Listen address for other nodes. Defaults to this node's address in --peers.
     #[arg(long, value_name = "HOST:PORT", value_parser = host_port)]
     cluster_listen: Option<String>,
 
-    /// What the nodes of the cluster and `warren ctl` know each other by: a file with the same text for all of them, of
-    /// 32 characters and more. Then nobody else gets in, and what nodes say is encrypted.
+    /// File with a secret of at least 32 characters, shared by all nodes and `warren ctl`. With a secret, cluster
+    /// connections are authenticated and encrypted.
     #[arg(long, value_name = "FILE")]
     secret: Option<PathBuf>,
 
-    /// Where nodes await each other: those that begin the cluster, and this one. Of those that join later, the cluster
-    /// tells.
+    /// Cluster addresses of the founding nodes and of this node. Nodes that join later are discovered through the
+    /// cluster.
     #[arg(long, value_name = "NODE=HOST:PORT,…", value_delimiter = ',', value_parser = peer)]
     peers: Vec<(NodeId, String)>,
 
-    /// The nodes that began the cluster, if this one joins it later. The same on every node, for ever.
+    /// The nodes that founded the cluster; needed if this node joins later. The list must be identical on every node
+    /// and never changes.
     #[arg(long, value_name = "NODE,…", value_delimiter = ',', value_parser = node_id)]
     founders: Vec<NodeId>,
 
-    /// The cluster exists already: on an empty data folder, wait for its members and never begin a new one. Set it on
-    /// every founder once the cluster has grown.
+    /// With an empty data folder, wait for the existing cluster and never bootstrap a new one. Set this on every
+    /// founder once the cluster has grown.
     #[arg(long)]
     rejoin: bool,
 
-    /// The folder that holds everything this node has promised. Created if it is missing.
+    /// The folder for this node's persistent data. Created if it is missing.
     #[arg(long, value_name = "FOLDER", default_value = "warren-data")]
     data: PathBuf,
 
-    /// How the log is written to standard error. RUST_LOG=warren=debug has it say more.
+    /// Format of the log on standard error. Set RUST_LOG=warren=debug for more detail.
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t)]
     log_format: LogFormat,
 }
@@ -200,7 +202,7 @@ enum TlsLogin {
 enum LogFormat {
     #[default]
     Text,
-    /// An object for each line
+    /// One JSON object per line
     Json,
 }
 
@@ -216,7 +218,7 @@ fn main() -> ExitCode {
         Verb::Serve(arguments) => *arguments,
         Verb::Ctl(ctl) => return ctl::run(ctl),
         Verb::Schema => {
-            // Whoever reads it may have seen enough.
+            // Ignore write errors: the reader may have closed the pipe.
             let _ = writeln!(std::io::stdout(), "{:#}", settings::schema(&Cli::command()));
             return ExitCode::SUCCESS;
         }
@@ -234,14 +236,14 @@ fn main() -> ExitCode {
     }
 }
 
-/// The command line. What `rabbitmqctl` calls `list_queues` is found under that name, too.
+/// Parses the command line. `ctl` subcommands also accept the `rabbitmqctl` spelling, such as `list_queues`.
 fn parse(mut typed: Vec<OsString>) -> Cli {
     let build = build().map_or_else(String::new, |build| format!(" build {build}"));
-    // It is needed for as long as the program runs.
+    // Leak the version string, which must live as long as the program.
     let version: &str = format!("{}{build}", env!("CARGO_PKG_VERSION")).leak();
     let command = Cli::command().version(version);
     if typed.get(1).is_some_and(|verb| verb == "ctl") {
-        let ctl = command.find_subcommand("ctl").expect("it is one");
+        let ctl = command.find_subcommand("ctl").expect("ctl is a subcommand");
         let known = |word: &OsString| ctl.find_subcommand(word.to_str()?.replace('_', "-")).map(|verb| verb.get_name());
         if let Some((place, name)) = (2..typed.len()).find_map(|place| Some((place, known(&typed[place])?))) {
             typed[place] = name.into();
@@ -250,7 +252,7 @@ fn parse(mut typed: Vec<OsString>) -> Cli {
     Cli::from_arg_matches(&command.get_matches_from(typed)).unwrap_or_else(|error| error.exit())
 }
 
-/// What was typed, with the settings of the file that it names.
+/// Returns the command-line arguments, extended with the options from the `--config` file.
 fn arguments() -> Result<Vec<OsString>, String> {
     let typed: Vec<OsString> = std::env::args_os().collect();
     let Some(file) = settings::file(&typed) else { return Ok(typed) };
@@ -258,14 +260,14 @@ fn arguments() -> Result<Vec<OsString>, String> {
     settings::added(&Cli::command(), typed, &file.display().to_string(), &text)
 }
 
-/// An operator's file, which holds `what`.
+/// Reads a file given by the operator. `what` describes its contents in the error message.
 fn read(what: &str, file: &Path) -> Result<Vec<u8>, String> {
     #[expect(clippy::disallowed_methods, reason = "an operator's file, read before there is a node")]
     let bytes = std::fs::read(file);
     bytes.map_err(|error| format!("cannot read the {what} in {}: {error}", file.display()))
 }
 
-/// The same for what an operator wants to keep.
+/// Writes `text` to `file`. The error message includes the path.
 fn write(file: &Path, text: &str) -> Result<(), String> {
     #[expect(clippy::disallowed_methods, reason = "an operator's file, without a node")]
     let written = std::fs::write(file, text);
@@ -277,7 +279,7 @@ fn read_text(what: &str, file: &Path) -> Result<String, String> {
     decode(read(what, file)?).map_err(refused)
 }
 
-/// The file of `--definitions`. Skipped entries are logged.
+/// Reads the `--definitions` file and logs any skipped entries.
 fn read_definitions(file: &Path, skip_unsupported: bool) -> Result<Definitions, String> {
     let text = read_text("definitions", file)?;
     let read = match skip_unsupported {
@@ -299,7 +301,7 @@ fn serve(arguments: Serve) -> Result<(), String> {
     if let Some(file) = &arguments.definitions {
         let definitions = read_definitions(file, arguments.skip_unsupported)?;
         if arguments.users.is_none() && definitions.has_users() {
-            // As in RabbitMQ: whoever brings users does not want one whose password everybody knows.
+            // As in RabbitMQ, importing users removes the default `guest` user, whose password is publicly known.
             config.clients.users.clear();
         }
         config.definitions = Some(definitions);
@@ -319,29 +321,29 @@ fn serve(arguments: Serve) -> Result<(), String> {
         && !config.cluster_address.starts_with("localhost:")
     {
         tracing::warn!(
-            "whoever reaches {} can join and read everything: give all nodes the same --secret",
+            "anyone who can reach {} can join the cluster and read all data: give all nodes the same --secret",
             config.cluster_address
         );
     }
     process::run_as_program(config, &arguments.data, (identities, secret), process::stop_signal())
 }
 
-/// Whether somebody else than its owner may read a file.
+/// Returns whether `file` grants any permission to its group or to other users.
 fn others_read(file: &Path) -> bool {
     std::fs::metadata(file).is_ok_and(|about| about.permissions().mode() & 0o077 != 0)
 }
 
-/// Where the node speaks TLS, and as whom. The console asks no browser for a certificate.
+/// Returns each TLS listen address with its TLS identity. The console never requests client certificates.
 fn identities(arguments: &Serve) -> Result<Vec<(String, Identity)>, String> {
     let (Some(certificate), Some(key)) = (&arguments.tls_cert, &arguments.tls_key) else { return Ok(Vec::new()) };
     let clients = arguments.tls_listen.as_ref().map(|address| (address, arguments.tls_client_ca.as_deref()));
     let console = arguments.http.as_ref().filter(|_| arguments.http_tls).map(|address| (address, None));
     if clients.is_none() && console.is_none() {
-        return Err("--tls-cert is for --tls-listen, or for --http with --http-tls: name one of them".to_owned());
+        return Err("--tls-cert is unused: add --tls-listen, or --http with --http-tls".to_owned());
     }
     let identity = |(address, authority): (&String, Option<&Path>)| {
         let identity = Identity::read(certificate, key, authority);
-        Ok((address.clone(), identity.map_err(|error| format!("cannot speak TLS: {error}"))?))
+        Ok((address.clone(), identity.map_err(|error| format!("cannot set up TLS: {error}"))?))
     };
     clients.into_iter().chain(console).map(identity).collect()
 }
@@ -359,7 +361,7 @@ fn configure(arguments: &Serve) -> Result<Config, String> {
         peers.insert(node, own);
     }
     if !peers.contains_key(&node) {
-        return Err(format!("--peers does not name this node: add {node}=HOST:PORT, or say --node"));
+        return Err(format!("--peers does not name this node: add {node}=HOST:PORT, or set --node"));
     }
     if let Some(name) = arguments.vhosts.iter().find(|name| name.contains('\0') || name.len() > usize::from(u8::MAX)) {
         return Err(format!("--vhost {name:?}: a name has at most 255 bytes, and no zero byte"));
@@ -382,9 +384,7 @@ fn configure(arguments: &Serve) -> Result<Config, String> {
         secure: arguments.http_tls,
     });
     if let Some(unknown) = arguments.founders.iter().find(|founder| !config.peers.contains_key(founder)) {
-        return Err(format!(
-            "--peers does not say where {unknown}, a founder, awaits the others: add {unknown}=HOST:PORT"
-        ));
+        return Err(format!("--peers has no address for founder {unknown}: add {unknown}=HOST:PORT"));
     }
     config.rejoin = arguments.rejoin;
     if !arguments.founders.is_empty() {
@@ -396,7 +396,7 @@ fn configure(arguments: &Serve) -> Result<Config, String> {
     Ok(config)
 }
 
-/// Names and passwords from lines of `NAME:PASSWORD`; empty ones and those that begin with `#` do not count.
+/// Parses `NAME:PASSWORD` lines. Skips empty lines and lines that start with `#`.
 fn users(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut users = BTreeMap::new();
     let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
@@ -409,7 +409,7 @@ fn users(text: &str) -> Result<BTreeMap<String, String>, String> {
             return Err(format!("line {number} names '{name}' a second time"));
         }
     }
-    if users.is_empty() { Err("no users are in there: write NAME:PASSWORD on a line".to_owned()) } else { Ok(users) }
+    if users.is_empty() { Err("the file has no users: write one NAME:PASSWORD per line".to_owned()) } else { Ok(users) }
 }
 
 fn node_id(text: &str) -> Result<NodeId, String> {
@@ -417,7 +417,7 @@ fn node_id(text: &str) -> Result<NodeId, String> {
         .and_then(|number| number.parse().ok())
         .filter(|number| *number > 0)
         .map(NodeId)
-        .ok_or_else(|| "a node is called n1, n2, n3, …".to_owned())
+        .ok_or_else(|| "expected a node name: n1, n2, n3, …".to_owned())
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -427,7 +427,7 @@ fn duration(text: &str) -> Result<Duration, String> {
         (Ok(number), "s") => Ok(Duration::from_secs(number)),
         (Ok(number @ 0..=1_000_000), "min") => Ok(Duration::from_secs(60 * number)),
         (Ok(number @ 0..=1_000_000), "h") => Ok(Duration::from_secs(3600 * number)),
-        _ => Err("a time is written as 500ms, 10s, 30min or 2h".to_owned()),
+        _ => Err("expected a duration such as 500ms, 10s, 30min or 2h".to_owned()),
     }
 }
 
@@ -446,13 +446,13 @@ fn size(text: &str) -> Result<u64, String> {
         _ => 0,
     };
     let bytes = number.parse().ok().and_then(|number: u64| number.checked_mul(factor)).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| "a size is written as 2GiB or 500MB".to_owned())
+    bytes.ok_or_else(|| "expected a size such as 2GiB or 500MB".to_owned())
 }
 
-/// As [`size()`], but for a number whose unit was forgotten.
+/// Parses a memory limit like [`size()`], but rejects a value so small that the unit was probably omitted.
 fn memory_size(text: &str) -> Result<u64, String> {
     size(text).and_then(|bytes| match bytes {
-        ..CONTENTS_MAX_LEAST => Err(format!("{bytes} bytes hold no message of any size: write it as 4GiB or 500MB")),
+        ..CONTENTS_MAX_LEAST => Err(format!("{bytes} bytes is too small: use a size such as 4GiB or 500MB")),
         _ => Ok(bytes),
     })
 }

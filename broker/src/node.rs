@@ -1,4 +1,4 @@
-//! A broker node, from an empty or a used disk to serving clients.
+//! Starts and runs a broker node: recovers its disk, joins the cluster and serves clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,62 +23,65 @@ use crate::{
     storage::{self, DiskId, Members, PAGE_FILE_BYTES, Pages, StorageError, Wal, WalConfig},
 };
 
-/// Everything that a node must be told.
+/// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub node: NodeId,
-    /// Where AMQP clients connect, `host:port`.
+    /// The listen address for AMQP clients, as `host:port`.
     pub client_address: String,
-    /// Where they connect too, if the platform speaks TLS there.
+    /// An additional listen address for AMQP clients, on which the platform provides TLS.
     pub client_tls_address: Option<String>,
-    /// Where the console and the HTTP API are, if anywhere.
+    /// The listener for the console and the HTTP API. `None` disables both.
     pub http: Option<Http>,
-    /// Where the other nodes connect, `host:port`.
+    /// The listen address for other nodes, as `host:port`.
     pub cluster_address: String,
-    /// Where nodes await each other: the founders, and this node too. Of those that join later the cluster tells.
+    /// The cluster addresses of the founders and of this node. Nodes that join later are discovered through the
+    /// cluster.
     pub peers: BTreeMap<NodeId, String>,
-    /// The nodes that began the cluster: the same on every node, for ever. All peers, unless this one joins later.
+    /// The nodes that founded the cluster. The list is identical on every node and never changes. It has all `peers`,
+    /// unless this node joins later.
     pub founders: Vec<NodeId>,
-    /// The cluster has begun already: on an empty disk this node waits for it, and begins none.
+    /// If set, a node with an empty disk waits for the existing cluster and never bootstraps a new one.
     pub rejoin: bool,
-    /// What the cluster is to have before this node takes clients.
+    /// Definitions to import before this node accepts clients.
     pub definitions: Option<Definitions>,
-    /// Publishers have to wait as long as the disk has fewer bytes left.
+    /// Publishers are blocked while the disk has fewer free bytes than this.
     pub disk_min: u64,
-    /// A file takes no further messages once it has this many bytes.
+    /// The size in bytes at which a page file is full and a new file is started.
     pub page_file_bytes: u64,
-    /// How clients are served.
+    /// The settings of the AMQP server.
     pub clients: AmqpConfig,
-    /// Raft's unit of time.
+    /// The duration of one Raft tick.
     pub tick: Duration,
-    /// A follower that hears nothing for this many ticks, or up to twice as many, starts an election.
+    /// The minimum election timeout in ticks. The actual timeout is random, up to twice this value.
     pub election_ticks: usize,
     pub heartbeat_ticks: usize,
-    /// A leader whose oldest sync takes longer than this steps down.
+    /// A leader steps down if its oldest pending fsync takes longer than this.
     pub stall_limit: Duration,
     pub compaction: Compaction,
     pub wal: WalConfig,
     /// Operations not applied for this long are proposed again.
     pub resend_after: Duration,
-    /// A node that was silent for this long loses what its clients hold in queues.
+    /// When a node has been unreachable for this long, queues requeue its clients' unacked messages.
     pub node_lost_after: Duration,
-    /// The memory that it takes to check a password, and so to guess one, in KiB: 8 at least.
+    /// The Argon2 memory cost of password hashes, in KiB. Must be at least 8.
     pub password_memory: u32,
 }
 
-/// See [`Config::http`].
+/// The settings of the listener for the console and the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
-    /// `host:port`.
+    /// The listen address, as `host:port`.
     pub address: String,
-    /// The node does not run without it.
+    /// Whether a failure to listen stops the node. Otherwise the node only logs a warning.
     pub required: bool,
-    /// Whether the platform speaks TLS there.
+    /// Whether the platform provides TLS on this address.
     pub secure: bool,
 }
 
 impl Config {
-    /// A node of the cluster `peers` with the usual times and limits, and RabbitMQ's defaults towards clients.
+    /// Returns the configuration for `node` in the cluster `peers`, with default timeouts and limits. Client-facing
+    /// defaults match RabbitMQ.
     pub fn new(node: NodeId, client_address: impl Into<String>, peers: BTreeMap<NodeId, String>) -> Self {
         let tick = Duration::from_millis(50);
         let election_ticks = 10;
@@ -103,7 +106,7 @@ impl Config {
             wal: WalConfig::default(),
             resend_after: Duration::from_millis(500),
             node_lost_after: Duration::from_secs(5),
-            // As OWASP asks for, with two passes.
+            // The memory cost that OWASP recommends for Argon2id with two passes.
             password_memory: 19 << 10,
         }
     }
@@ -124,15 +127,15 @@ impl Config {
 
 type Joined<P> = (Cluster<P>, Driver<P, ClusterHost<P>>, Rc<Desk<P>>);
 
-/// Why a node ended. Its disk is as a crash would leave it: a new start recovers.
+/// An error that stopped a node. The disk is left as after a crash, and the next start recovers it.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
     #[error("node {0} is not among the cluster's nodes")]
     NotAMember(NodeId),
-    #[error("nobody says where {0}, a founder of the cluster, awaits the others")]
+    #[error("no peer address is configured for founder {0}")]
     FounderUnknown(NodeId),
     #[error(
-        "this node's data is of a cluster that {} began, not {}: {}",
+        "this node's data belongs to a cluster founded by {}, not {}: {}",
         listed(began),
         listed(named),
         remedy(began, named)
@@ -147,7 +150,7 @@ pub enum NodeError {
 }
 
 impl NodeError {
-    /// Whether the node has corrected its session number, and serves clients after another start.
+    /// Returns whether the node raised its incarnation number and must restart before it can serve clients.
     pub(crate) fn needs_restart(&self) -> bool {
         let Self::Replication(DriverError::Log(LogError(StorageError::Io { source, .. }))) = self else { return false };
         source.get_ref().is_some_and(|cause| cause.is::<storage::SessionTooLow>())
@@ -158,7 +161,7 @@ fn listed(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
-/// What helps who names other founders than those that began the cluster.
+/// Returns advice for an operator whose configured founders (`named`) differ from the stored founders (`began`).
 fn remedy(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -> String {
     if began.is_subset(named) {
         let (began, others) = (listed(began), listed(&(named - began)));
@@ -166,23 +169,23 @@ fn remedy(began: &BTreeSet<NodeId>, named: &BTreeSet<NodeId>) -> String {
             "start it with --founders {began}, and let {others} join it, on empty data folders: warren ctl add-member"
         )
     } else {
-        "name the same nodes again, or use another data folder".to_owned()
+        "configure the original founders, or use another data folder".to_owned()
     }
 }
 
-/// Runs a node until it cannot go on.
+/// Runs a node until a fatal error occurs.
 ///
 /// # Errors
-/// Always: there is no other end. Observers hear [`Observation::Fatal`] first.
+/// Returns the fatal error after emitting [`Observation::Fatal`]. Never returns `Ok`.
 pub async fn run<P: Platform>(platform: P, config: Config) -> Result<Infallible, NodeError> {
     run_until(platform, config, std::future::pending()).await
 }
 
-/// Runs a node until `stop`, whose result it gives, or until it cannot go on. Then others lead its queues, and its
-/// clients are told.
+/// Runs a node until `stop` completes, and returns the output of `stop`. Before returning, the node transfers
+/// leadership of its queues and notifies its clients.
 ///
 /// # Errors
-/// If it cannot go on. Observers hear [`Observation::Fatal`] first.
+/// Returns a fatal error after emitting [`Observation::Fatal`].
 pub async fn run_until<P: Platform, T>(
     platform: P,
     config: Config,
@@ -206,7 +209,7 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     let addresses: Vec<String> = std::iter::once(config.client_address).chain(config.client_tls_address).collect();
     let (wanted, most) = (config.clients.connections_max, Limits::of(cluster.platform()).clients);
     if wanted != usize::MAX && wanted > most {
-        tracing::warn!("no {wanted} clients can connect: the system allows this process files and sockets for {most}");
+        tracing::warn!("cannot accept {wanted} client connections: the file descriptor limit allows only {most}");
     }
     config.clients.connections_max = wanted.min(most);
     let server = Server::new(cluster.clone(), config.clients);
@@ -217,14 +220,14 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
         match Rc::clone(&management).serve(&address, secure).await {
             Err(error) if !required => {
                 tracing::warn!(
-                    "no console and no HTTP API: cannot listen on {address} ({error}); --http names another place"
+                    "console and HTTP API disabled: cannot listen on {address} ({error}); set another address with --http"
                 );
                 std::future::pending().await
             }
             end => end.map_err(|source| (address, source)),
         }
     };
-    // Before that it does not know which queues there are.
+    // Accept clients only after catching up, because until then the node does not know which queues exist.
     let caught_up = async {
         if !early {
             tracing::info!("clients are accepted once this node has caught up with its cluster");
@@ -251,7 +254,7 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     };
     let removed = async {
         cluster.leave_when_removed().await;
-        // It is needed until no queue has it any more, and ends then.
+        // A removed node keeps running until it has left the Raft group of every queue.
         std::future::pending::<Infallible>().await
     };
     let cannot_listen = |(address, source)| NodeError::Listen { address, source };
@@ -265,7 +268,7 @@ async fn serve<P: Platform, T>(platform: P, mut config: Config, stop: impl Futur
     }
 }
 
-/// `warren ctl` uses the API too, whether or not there is a port for HTTP.
+/// Returns the management API handler for `warren ctl`, which works even without an HTTP listener.
 fn operators_api<P: Platform>(management: &Rc<Management<P>>) -> Api {
     let management = Rc::clone(management);
     Box::new(move |method, path, body| {
@@ -274,10 +277,11 @@ fn operators_api<P: Platform>(management: &Rc<Management<P>>) -> Api {
     })
 }
 
-/// Recovers a node and connects it to its cluster. It takes part as long as the driver is run.
+/// Recovers a node and connects it to its cluster. The node participates for as long as the caller runs the returned
+/// driver.
 ///
 /// # Errors
-/// What keeps it from starting; see [`NodeError`].
+/// Returns a [`NodeError`] if the node cannot start.
 pub async fn join<P: Platform>(
     platform: P,
     config: &Config,
@@ -285,7 +289,7 @@ pub async fn join<P: Platform>(
     join_with_desk(platform, config).await.map(|(cluster, driver, _)| (cluster, driver))
 }
 
-/// The same, and where operators' requests come in.
+/// Like [`join`], but also returns the server that handles operator requests.
 async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joined<P>, NodeError> {
     if !config.peers.contains_key(&config.node) {
         return Err(NodeError::NotAMember(config.node));
@@ -319,10 +323,11 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     let counted = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
     let named: BTreeSet<NodeId> = config.founders.iter().copied().collect();
     let began: BTreeSet<NodeId> = wal.known().keys().copied().chain([config.node]).collect();
-    // Who took part in the beginning had met all others.
+    // A node that took part in the bootstrap has recorded all other founders.
     let knows_all = wal.home().is_some_and(|home| home.original);
     if wal.known().keys().any(|founder| !named.contains(founder)) || knows_all && began != named {
-        // It would go on alone, as if nobody else had ever promised anything, or wait for ever for others to count.
+        // With the wrong founders, the node would either run alone and ignore the other nodes' data, or wait forever
+        // for a quorum.
         return Err(NodeError::OtherFounders { began, named });
     }
     if config.rejoin && recovered.is_empty() {
@@ -386,8 +391,9 @@ async fn join_with_desk<P: Platform>(platform: P, config: &Config) -> Result<Joi
     Ok((cluster, driver, desk))
 }
 
-/// Stops the node if the cluster knows a later start of it: its folder is an older copy, or is new and has taken too
-/// low an incarnation from the clock. `counted`: the folder was not on probation at this start, so it is not new.
+/// Stops the node if the cluster has seen a later incarnation of it. Either the data folder is an outdated copy, or it
+/// is new and the wall clock gave it too low an incarnation. `is_established` means that the folder was not on
+/// probation at this start, so it is not new.
 async fn stop_if_outdated<P: Platform>(cluster: Cluster<P>, links: Links, start: storage::Start, counted: bool) {
     const INTERVAL: Duration = Duration::from_millis(500);
     let (platform, node) = (cluster.platform(), cluster.session().node);
@@ -425,8 +431,8 @@ fn later_incarnation(meta: &MetaState, session: Session) -> Option<u64> {
     Some(current)
 }
 
-/// Tells clusters of different founders apart. Members come and go and addresses differ from node to node; who began
-/// it, and so where its logs begin, is the same for ever.
+/// Hashes the list of founders to distinguish clusters. Members and addresses can change, but the founders, who form
+/// the initial membership of the log, never do.
 fn fingerprint(nodes: &[NodeId]) -> u64 {
     let bytes: Vec<u8> = nodes.iter().flat_map(|node| node.0.to_le_bytes()).collect();
     xxhash_rust::xxh3::xxh3_64(&bytes)

@@ -1,4 +1,4 @@
-//! A node as a process of its own, and what ends it.
+//! Runs a node as an operating system process and handles shutdown signals.
 
 use std::{future::Future, os::unix::process::CommandExt, path::Path, pin::Pin};
 
@@ -11,17 +11,17 @@ use crate::{
     platform::real::{Identity, RealPlatform, Secret},
 };
 
-/// See [`log::to_stderr`].
+/// Sends log output to standard error as text. See [`log::to_stderr`].
 pub fn log_to_stderr() {
     log::to_stderr(log::Format::Text);
 }
 
-/// Runs a node with its files in `data` until it fails, or until `stop` says why it is to end. Then it takes its leave
-/// from other nodes and clients, which a second signal cuts short: what was promised is on disk. `identities`: at which
-/// addresses it speaks TLS, and as whom.
+/// Runs a node with its files in `data` until it fails or `stop` yields a shutdown reason. The node then shuts down
+/// gracefully. A second signal aborts the shutdown, which is safe because all acknowledged data is on disk.
+/// `identities` lists the TLS listen addresses and their certificates.
 ///
 /// # Errors
-/// In words: why the node could not start, or go on.
+/// Returns a message if the node cannot start or continue.
 pub fn run(
     config: Config,
     data: &Path,
@@ -53,7 +53,7 @@ fn execute_again() -> std::io::Error {
     }
 }
 
-/// Of one type, so that the whole broker is compiled here and not once more by every program that runs a node.
+/// Runs the node. This function is not generic, so the broker is compiled once here instead of in every calling crate.
 fn run_boxed(
     config: Config,
     data: &Path,
@@ -106,13 +106,12 @@ fn run_boxed(
             }
         }
     });
-    // A sync that never returns must not keep the process.
+    // Do not wait for blocking tasks: a hung fsync must not prevent the process from exiting.
     runtime.shutdown_background();
     end
 }
 
-/// Lets this process have as many files and sockets as the system permits: most systems begin with a thousand, and
-/// leave it to the process to ask for more.
+/// Raises the soft limit on file descriptors to the hard limit. Most systems default to about 1,000.
 fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
@@ -120,7 +119,7 @@ fn raise_file_limit() {
     }
 }
 
-/// Waits for SIGINT or SIGTERM; its name.
+/// Waits for SIGINT or SIGTERM and returns the signal's name.
 pub async fn stop_signal() -> &'static str {
     use tokio::signal::unix::{SignalKind, signal};
     let (Ok(mut interrupt), Ok(mut terminate)) = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))

@@ -1,20 +1,20 @@
-//! How many connections of each kind a node takes.
+//! Limits on the number of connections of each kind.
 //!
-//! Every one takes a file descriptor, and so does the next file of the log, without which the node would end. So
-//! clients that open connections and never close them must not get the last one: some are kept for the node itself.
+//! Each connection uses a file descriptor. The node also needs descriptors for new log segments, and exits if it gets
+//! none. Some descriptors are therefore reserved, so that leaked client connections cannot exhaust them.
 
 use std::{cell::Cell, rc::Rc};
 
 use crate::platform::Platform;
 
-/// How many connections there may be.
+/// The maximum number of connections of each kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Of AMQP clients.
+    /// The limit for AMQP connections.
     pub(crate) clients: usize,
-    /// Of HTTP clients: browsers and scrapers, not applications.
+    /// The limit for HTTP connections, which come from browsers and metrics scrapers rather than applications.
     pub(crate) http: usize,
-    /// At the address where nodes await each other, from whoever has not yet said who it is.
+    /// The limit for connections to the cluster port that have not completed the handshake.
     pub(crate) strangers: usize,
 }
 
@@ -29,13 +29,13 @@ impl Limits {
     }
 }
 
-/// The places for connections of one kind.
+/// Counts the open connections of one kind against a limit.
 pub(crate) struct Seats {
     taken: Rc<Cell<usize>>,
     pub(crate) most: usize,
 }
 
-/// The place of a connection, for as long as it lives.
+/// A slot in a [`ConnectionLimiter`], released on drop.
 pub(crate) struct Seat(Rc<Cell<usize>>);
 
 impl Seats {
@@ -43,7 +43,7 @@ impl Seats {
         Self { taken: Rc::default(), most }
     }
 
-    /// `None`: all are taken.
+    /// Takes a permit, or returns `None` if the limit is reached.
     pub(crate) fn take(&self) -> Option<Seat> {
         (self.taken.get() < self.most).then(|| {
             self.taken.update(|taken| taken + 1);

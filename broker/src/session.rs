@@ -1,12 +1,12 @@
 //! Exactly-once, in-order submission of commands to a replicated group.
 //!
-//! A session is one run of one node's process. It numbers the operations that it submits to a group 1, 2, 3, …; the
-//! group's state machine remembers the last number it applied for each node and admits only the next ones. So a node
-//! may resend whatever it has not yet seen applied, across any change of leader, and nothing is applied twice or out
-//! of order.
+//! A session is one run of one node's process. It numbers the operations that it submits to a group 1, 2, 3, …. The
+//! group's state machine stores the last number applied for each node and admits only the next numbers. A node can
+//! therefore resend any operation that it has not seen applied, even across leader changes, and nothing is applied
+//! twice or out of order.
 //!
-//! [`Sessions`] is the part of a state machine that remembers and decides. Every replica asks it the same questions
-//! in the same order, so every replica admits the same operations.
+//! [`Sessions`] implements this check inside a state machine. It is deterministic, so every replica admits the same
+//! operations.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::platform::NodeId;
 /// The current session of each node, and how far its operations have been applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sessions {
-    // One session per node: an older incarnation's process is dead, nothing of it can be waited for.
+    // One session per node is enough: the process of an older incarnation has exited and awaits no results.
     current: BTreeMap<NodeId, Progress>,
 }
 
@@ -28,27 +28,28 @@ struct Progress {
     applied: u64,
 }
 
-/// What to do with a command's operations. See [`Sessions::admit`].
+/// The decision on which of a command's operations to apply. See [`Sessions::admit`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// Leave out the first `skip` operations (they were applied before; possibly all) and apply the rest in order.
     Apply {
         skip: usize,
-        /// The node's earlier session, which ends here: drop everything that it held *before* applying the rest.
+        /// The node's previous session, which this command ends. Release its resources *before* applying the
+        /// operations.
         superseded: Option<Session>,
     },
     /// Apply nothing: operations between `expected` and the command's first are missing. The session resends.
     Gap { expected: u64 },
-    /// Apply nothing: the node has a newer session, nobody waits for this one.
+    /// Apply nothing: the node has a newer session.
     Outdated,
 }
 
 impl Sessions {
-    /// Decides which of the `count` operations numbered from `first` the state machine must apply now, and counts
-    /// those as applied. The caller must then apply them all, or replicas differ.
+    /// Decides which of the `count` operations numbered from `first` must be applied, and records them as applied. The
+    /// caller must apply all of them, or replicas diverge.
     ///
-    /// The first session of a node, and each newer incarnation, must begin with operation 1; before that it does not
-    /// exist ([`Admission::Gap`]), and the older one stays.
+    /// A new session must start with operation 1. Until then its commands yield [`Admission::Gap`], and the previous
+    /// session remains current.
     pub fn admit(&mut self, session: Session, first: u64, count: usize) -> Admission {
         let known = self.current.get(&session.node).copied();
         if known.is_some_and(|known| session.incarnation < known.incarnation) {
@@ -67,7 +68,7 @@ impl Sessions {
         Admission::Apply { skip, superseded }
     }
 
-    /// Takes `applied` for the last operation of `session`, however far that had got: a planted bug.
+    /// Sets the last applied operation of `session`, even to a lower number. Used only by a planted bug.
     pub(crate) fn rewind(&mut self, session: Session, applied: u64) {
         self.current.insert(session.node, Progress { incarnation: session.incarnation, applied });
     }

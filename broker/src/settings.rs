@@ -1,7 +1,7 @@
-//! The options of `warren serve` in a file: TOML, with the same names but for their dashes.
+//! The TOML configuration file of `warren serve`. Its keys are the option names without the leading `--`.
 //!
-//! What is typed counts instead of what the file says. The file's settings become arguments before anything else looks
-//! at them, so there is one place that knows what an option may be.
+//! Command-line options override the file. Settings are converted to arguments before parsing, so options are defined
+//! and validated in one place.
 
 use std::{ffi::OsString, fmt::Write, ops::Range, path::PathBuf};
 
@@ -15,10 +15,10 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-/// The option that names the file.
+/// The name of the option that selects the configuration file.
 const OPTION: &str = "config";
 
-/// The file that `arguments` name, as the program was called.
+/// Returns the `--config` path from the raw command line of `warren serve`.
 pub(crate) fn file(arguments: &[OsString]) -> Option<PathBuf> {
     arguments.get(1).filter(|verb| *verb == "serve")?;
     arguments.iter().enumerate().find_map(|(at, argument)| {
@@ -31,11 +31,11 @@ pub(crate) fn file(arguments: &[OsString]) -> Option<PathBuf> {
     })
 }
 
-/// `arguments` with the settings of `text`, which stands in `file`. `command` is the whole program, of which `serve`
-/// has the options.
+/// Adds the settings in `text`, the content of `file`, to `arguments`. Options already on the command line take
+/// precedence. `command` is the top-level clap command.
 ///
 /// # Errors
-/// What is wrong with the text, with its line.
+/// Returns a message that shows the invalid line.
 pub(crate) fn added(
     command: &Command,
     mut arguments: Vec<OsString>,
@@ -63,7 +63,7 @@ struct Mistake {
     text: String,
 }
 
-/// The settings by their names, as arguments.
+/// Parses the TOML `text` into setting names, each with its equivalent command-line arguments.
 fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, Mistake> {
     let syntax =
         |error: toml::de::Error| Mistake { span: error.span().unwrap_or(0..0), text: error.message().to_owned() };
@@ -74,13 +74,13 @@ fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, Mis
         let (name, mistake) = (key.get_ref().as_ref(), |span: Range<usize>, text: String| Mistake { span, text });
         let Some(option) = options.iter().find(|option| option.get_long() == Some(name)) else {
             let names: Vec<&str> = options.iter().filter_map(|option| option.get_long()).collect();
-            let text = format!("there is no setting `{name}`; there are {}", names.join(", "));
+            let text = format!("there is no setting `{name}`; valid settings: {}", names.join(", "));
             return Err(mistake(key.span(), text));
         };
         let is_flag = matches!(option.get_action(), ArgAction::SetTrue);
         let arguments = match value.get_ref() {
             DeValue::Boolean(wanted) if is_flag => wanted.then(|| format!("--{name}")).into_iter().collect(),
-            _ if is_flag => return Err(mistake(value.span(), format!("`{name}` is true or false"))),
+            _ if is_flag => return Err(mistake(value.span(), format!("`{name}` must be true or false"))),
             DeValue::Array(items) if matches!(option.get_action(), ArgAction::Append) => {
                 items.iter().map(|item| argument(command, name, item)).collect::<Result<_, _>>()?
             }
@@ -91,34 +91,34 @@ fn read(command: &Command, text: &str) -> Result<Vec<(String, Vec<String>)>, Mis
     Ok(settings)
 }
 
-/// One value as an argument, if the option takes it.
+/// Validates one TOML value and converts it to `--name=value`.
 fn argument(command: &Command, name: &str, value: &Spanned<DeValue<'_>>) -> Result<String, Mistake> {
     let text = match value.get_ref() {
         DeValue::String(text) => text.to_string(),
         DeValue::Integer(number) => number.as_str().to_owned(),
-        _ => return Err(Mistake { span: value.span(), text: format!("`{name}` is a text, between quotes") }),
+        _ => return Err(Mistake { span: value.span(), text: format!("`{name}` must be a quoted string") }),
     };
     let argument = format!("--{name}={text}");
     match command.clone().try_get_matches_from(["warren", "serve", &argument]) {
         Err(error) if matches!(error.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
             let why = std::error::Error::source(&error).map(ToString::to_string);
-            let valid = error.get(ContextKind::ValidValue).map(|values| format!("`{name}` is one of {values}"));
-            let text = why.or(valid).unwrap_or_else(|| format!("`{text}` is no {name}"));
+            let valid = error.get(ContextKind::ValidValue).map(|values| format!("`{name}` must be one of {values}"));
+            let text = why.or(valid).unwrap_or_else(|| format!("`{text}` is not a valid value for {name}"));
             Err(Mistake { span: value.span(), text })
         }
-        // Whether it goes with the others shows when all are there.
+        // Conflicts and missing options are reported later, when the full command line is parsed.
         _ => Ok(argument),
     }
 }
 
-/// What `serve` can be told, but for where to read it.
+/// Returns the options of `serve` that a file can set: all except `--help` and `--config`.
 fn options(command: &Command) -> Vec<&clap::Arg> {
-    let serve = command.find_subcommand("serve").expect("the program has it");
+    let serve = command.find_subcommand("serve").expect("serve is a subcommand");
     let there = |option: &&clap::Arg| option.get_long().is_some_and(|name| !["help", OPTION].contains(&name));
     serve.get_arguments().filter(there).collect()
 }
 
-/// The line of the mistake, with a mark below it.
+/// Formats an error with its file name, its source line, and carets under `span`.
 fn shown(file: &str, text: &str, span: &Range<usize>, what: &str) -> String {
     let start = text[..span.start.min(text.len())].rfind('\n').map_or(0, |end| end + 1);
     let (number, line) = (text[..start].matches('\n').count() + 1, text[start..].lines().next().unwrap_or_default());
@@ -136,7 +136,7 @@ fn shown(file: &str, text: &str, span: &Range<usize>, what: &str) -> String {
     shown
 }
 
-/// The JSON schema of such files, for editors.
+/// Returns the JSON schema of the configuration file, for editors.
 pub(crate) fn schema(command: &Command) -> Json {
     let property = |option: &&clap::Arg| {
         let help = option.get_long_help().or(option.get_help()).map(ToString::to_string).unwrap_or_default();
@@ -188,7 +188,7 @@ mod tests {
             "{unknown}"
         );
         assert!(wrong("listen = \"here\"").starts_with("w.toml:1: 'here' is not HOST:PORT"));
-        assert!(wrong("no-http = \"yes\"").contains("is true or false"));
+        assert!(wrong("no-http = \"yes\"").contains("must be true or false"));
         assert!(wrong("log-format = \"xml\"").contains("text"));
         assert!(wrong("listen = ").starts_with("w.toml:1:"));
     }

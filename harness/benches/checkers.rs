@@ -1,5 +1,5 @@
-//! How long the checkers take: the bare FIFO sweep on 10^5 and 10^6 operations, and every checker together on the
-//! history of a minute's run.
+//! Checker benchmarks: the FIFO sweep alone on 10^5 and 10^6 operations, and all checkers on the history of a
+//! one-minute run.
 
 use std::hint::black_box;
 
@@ -13,7 +13,7 @@ use ferret::{
 };
 use warren::platform::{GroupId, LogIndex, NodeId, Observation, Term};
 
-/// A minute of 400 messages a second through a queue on three nodes.
+/// Returns the history of one minute at 400 messages per second through a three-node queue.
 fn minute() -> History {
     let nodes = [NodeId(1), NodeId(2), NodeId(3)];
     let mut events = Vec::new();
@@ -80,7 +80,7 @@ fn queue_linearizable(bencher: Bencher<'_, '_>, operations: u64) {
     bencher.counter(ItemsCount::new(operations)).bench_local(|| fifo::check(black_box(&intervals)));
 }
 
-/// Every checker alone, and all of them together, on a minute's run.
+/// Benchmarks each checker separately, and all of them together, on a one-minute history.
 #[divan::bench(args = ["all"].into_iter().chain(Invariant::ALL.map(Invariant::name)), sample_count = 10, sample_size = 1)]
 fn minutes_run(bencher: Bencher<'_, '_>, name: &str) {
     let history = minute();

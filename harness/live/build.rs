@@ -10,21 +10,23 @@ fn main() {
     println!("cargo::rerun-if-changed=preload");
     let library = PathBuf::from(env::var_os("OUT_DIR").unwrap_or_default()).join("preload.so");
     if let Err(why) = preload(&library) {
-        // `ferret live` says which steps it cannot do without it.
-        println!("cargo::warning=disks and clocks of real nodes cannot be disturbed: {why}");
-        fs::write(&library, []).expect("cargo's folder takes files");
+        // Not fatal: `ferret live` reports the steps that need the library.
+        println!("cargo::warning=disk and clock faults are unavailable in live runs: {why}");
+        fs::write(&library, []).expect("OUT_DIR is writable");
     }
 }
 
+/// Compiles the preload library to `library`.
+///
 /// # Errors
-/// Why it cannot be had here.
+/// Fails if the target is unsupported or rustc fails.
 fn preload(library: &Path) -> io::Result<()> {
     let is = |name: &str, value: &str| env::var(name).is_ok_and(|found| found == value);
     if !(is("CARGO_CFG_TARGET_OS", "linux")
         && is("CARGO_CFG_TARGET_ENV", "gnu")
         && is("CARGO_CFG_TARGET_POINTER_WIDTH", "64"))
     {
-        return Err(io::Error::other("that takes Linux with the GNU C library, on 64 bits"));
+        return Err(io::Error::other("they require 64-bit Linux with glibc"));
     }
     let mut compiler = Command::new(env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
     compiler.args(["--edition=2024", "--crate-name=preload", "--crate-type=cdylib", "preload/main.rs", "-o"]);

@@ -1,15 +1,15 @@
-//! Ferret, on the command line.
+//! The entry point of the `ferret` binary.
 
 use std::process::ExitCode;
 
 use ferret::cli;
 use include_dir::{Dir, DirEntry, include_dir};
 
-/// The scenarios that the program brings along. They are not in the library, which would be compiled anew whenever one
-/// of them changes.
+/// The built-in scenarios. They are embedded here so that editing a scenario does not recompile the library.
 const SCENARIOS: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/scenarios");
 
-/// What is in its folders. The manual, the schemas and the gate beside them stay out of the program.
+/// The contents of the subfolders of `scenarios/`. Top-level files (the manual, schemas and gate policy) are left out
+/// of the binary.
 static FOLDERS: [&[DirEntry<'_>]; SCENARIOS.entries().len()] = {
     let mut folders: [&[DirEntry<'_>]; _] = [&[]; _];
     let mut next = 0;
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
     cli::run_program(FOLDERS.into_iter().flatten().flat_map(texts).collect())
 }
 
-/// Every text in or below `entry`, with its path.
+/// Returns the path and content of every text file at or below `entry`.
 fn texts(entry: &'static DirEntry<'_>) -> Vec<(&'static str, &'static str)> {
     match entry {
         DirEntry::Dir(folder) => folder.entries().iter().flat_map(texts).collect(),

@@ -11,7 +11,7 @@ use std::{
 use flate2::read::GzDecoder;
 use tar::Archive;
 
-/// `git archive --format=tar 4a93df2 broker/src | gzip -9n`.
+/// The older Warren's sources, created with `git archive --format=tar 4a93df2 broker/src | gzip -9n`.
 const OLDER: &str = "warren-4a93df2.tar.gz";
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -27,10 +27,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         }
         let mut text = String::new();
         entry.read_to_string(&mut text)?;
-        // Its tests ran when it was today's, and lints compile tests too.
+        // Disable the old unit tests. They already ran at that commit, and lint runs would compile them.
         text = text.replace("#[cfg(test)]", "#[cfg(any())]");
         if path == Path::new("broker/src/lib.rs") {
-            // What is included has no documentation of its own at its beginning.
+            // `include!` does not allow inner doc comments, so remove them.
             text = text.lines().filter(|line| !line.starts_with("//!")).collect::<Vec<_>>().join("\n");
         }
         let file = out.join(path);

@@ -1,4 +1,4 @@
-//! A file of definitions, as a person saved it: read, or refused with a reason.
+//! Fuzzes the parser of definitions files. Every input must be accepted, or rejected with a non-empty error.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

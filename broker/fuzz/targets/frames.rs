@@ -1,6 +1,6 @@
-//! What a client sends: frames, the methods in them, and field tables.
+//! Fuzzes the decoders of AMQP frames, methods and field tables.
 //!
-//! Whatever is read is written and read again, and must come out the same.
+//! Decoded methods and properties must survive an encode/decode round trip unchanged.
 #![no_main]
 
 use bytes::BytesMut;
@@ -9,10 +9,10 @@ use warren::amqp::codec::{
     Frame, PROTOCOL_HEADER, decode, decode_method, decode_properties, encode_properties, put_content, put_method,
 };
 
-/// The only frame in `bytes`.
+/// Decodes `bytes`, which must contain exactly one frame.
 fn single(bytes: &[u8]) -> Frame {
     let mut buffer = BytesMut::from(bytes);
-    let frame = decode(&mut buffer, 0).expect("what Warren writes is a frame").expect("a whole one");
+    let frame = decode(&mut buffer, 0).expect("an encoded frame decodes").expect("the frame is complete");
     assert!(buffer.is_empty());
     frame
 }
@@ -23,14 +23,14 @@ fn method(payload: &[u8]) {
     put_method(&mut once, 1, &method);
     let Frame::Method(1, again) = single(&once) else { panic!("a method became something else") };
     put_method(&mut twice, 1, &again);
-    // Bytes, since a number in a table may be none, which is not equal to itself.
+    // Compare the encodings, because a field table may contain NaN, which is not equal to itself.
     assert_eq!(once, twice);
 }
 
 fn properties(bytes: &[u8]) {
     let Ok(properties) = decode_properties(bytes) else { return };
     let once = encode_properties(&properties);
-    let again = decode_properties(&once).expect("what Warren writes are properties");
+    let again = decode_properties(&once).expect("encoded properties decode");
     assert_eq!(once, encode_properties(&again));
     let mut content = Vec::new();
     put_content(&mut content, 1, &once, b"", 0);

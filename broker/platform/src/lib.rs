@@ -35,7 +35,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// Everything a broker node may ask of the world around it.
+/// The environment of a broker node: network, disk, clock, randomness and tasks.
 #[expect(async_fn_in_trait, reason = "a node is single-threaded: no future of it needs to be Send")]
 pub trait Platform: Clone + 'static {
     type Stream: AsyncRead + AsyncWrite + Unpin + 'static;
@@ -51,19 +51,20 @@ pub trait Platform: Clone + 'static {
     /// Listens on `address` (`host:port`).
     async fn listen(&self, address: &str) -> io::Result<Self::Listener>;
 
-    /// Where the certificate (DER) will be by which whoever dialled `stream` has proved who it is, if it has one, once
-    /// its first bytes are read.
+    /// Returns a cell for the TLS client certificate (DER) of `stream`. If the client presents a certificate, the cell
+    /// is set by the time the first bytes have been read.
     fn certificate(_stream: &Self::Stream) -> Arc<OnceLock<Vec<u8>>> {
         Arc::default()
     }
 
-    /// Connects to `address` (`host:port`). A silent peer is `TimedOut`; a closed port is `ConnectionRefused`.
+    /// Connects to `address` (`host:port`). Fails with `TimedOut` if the peer does not respond, and with
+    /// `ConnectionRefused` if the port is closed.
     async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
 
     /// Monotonic time since an arbitrary origin in the life of this process.
     fn now(&self) -> Duration;
 
-    /// Wall time since the Unix epoch, as this node's clock tells it. It may jump.
+    /// Returns this node's wall-clock time since the Unix epoch. The clock may jump.
     fn wall(&self) -> Duration;
 
     /// Waits for `duration` of monotonic time.
@@ -72,25 +73,26 @@ pub trait Platform: Clone + 'static {
     /// 64 fresh random bits.
     fn random(&self) -> u64;
 
-    /// Bytes of memory that this node's process uses, if somebody counts them.
+    /// Returns the memory usage of the node's process in bytes, if the platform measures it.
     fn memory_used(&self) -> Option<u64> {
         None
     }
 
-    /// The messages that this node holds take so many bytes of its memory now, for whoever watches it.
+    /// Reports to observers how many bytes of memory the node's messages currently use.
     fn holds(&self, _bytes: u64) {}
 
-    /// Files and sockets that this node's process has open, and how many it may have, if somebody counts them.
+    /// Returns the number of open file descriptors of the process and their limit, if the platform tracks them.
     fn files_open(&self) -> Option<(u64, u64)> {
         None
     }
 
-    /// When the first certificate ends that clients meet here, as wall time, if they meet any.
+    /// Returns the earliest expiry time of the node's TLS certificates, since the Unix epoch. Returns `None` without
+    /// TLS.
     fn certificates_end(&self) -> Option<Duration> {
         None
     }
 
-    /// What tells this program from others of the same version, if anything does.
+    /// Returns an id that distinguishes this build from other builds of the same version, if available.
     fn build(&self) -> Option<&'static str> {
         None
     }
@@ -98,23 +100,24 @@ pub trait Platform: Clone + 'static {
     /// Runs `task` on this node until it ends or is aborted. It ends with the node's process.
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle;
 
-    /// Does work that takes long and needs nothing of the node, which goes on meanwhile if the platform can.
+    /// Runs CPU-heavy work that needs no node state. If the platform supports it, the node keeps running meanwhile.
     fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> {
         async { work() }
     }
 
-    /// Tells whoever watches a fact about this node. Must be cheap, and must not change behaviour.
+    /// Reports an event of this node to observers. Must be cheap, and must not change behaviour.
     fn observe(&self, observation: Observation);
 
-    /// Whether somebody looks at what is observed of each log entry: its hashes cost as much as its checksum.
+    /// Returns whether observations of individual log entries are used. Computing their hashes costs as much as the
+    /// entry's checksum.
     fn observes_entries(&self) -> bool {
         true
     }
 
-    /// Whether a rare but legal turn is taken here. The real platform answers `false` as a constant.
+    /// Returns whether the chaos point fires this time. The real platform returns a constant `false`.
     fn chance(&self, point: Chaos) -> bool;
 
-    /// Whether a planted bug is switched on. The real platform answers `false` as a constant.
+    /// Returns whether the planted bug is enabled. The real platform returns a constant `false`.
     fn sabotaged(&self, sabotage: Sabotage) -> bool;
 }
 
@@ -152,7 +155,7 @@ pub trait Disk: Clone + 'static {
     /// Makes creations, renames and removals durable (an fsync of the folder).
     async fn sync_names(&self) -> io::Result<()>;
 
-    /// Bytes that may still be written, if somebody counts them.
+    /// Returns the free disk space in bytes, if known.
     async fn free(&self) -> io::Result<Option<u64>> {
         Ok(None)
     }
@@ -178,8 +181,8 @@ pub trait File: 'static {
     /// Makes everything written so far durable. After an error the contents of the unsynced range are unknown.
     async fn sync(&self) -> io::Result<()>;
 
-    /// Does as [`File::write_at`] does with all `pieces` in a row and then, if `sync`, as [`File::sync`] does. A real
-    /// disk is asked once, and its thread needs no copy of them.
+    /// Writes `pieces` consecutively at `offset`, then calls [`File::sync`] if `sync` is set. The real disk does this
+    /// in one blocking task, without copying the data.
     async fn write_pieces(&self, offset: u64, pieces: &[Bytes], sync: bool) -> io::Result<()> {
         match pieces {
             [only] => self.write_at(offset, only).await?,
@@ -191,6 +194,6 @@ pub trait File: 'static {
     /// The length in bytes.
     async fn size(&self) -> io::Result<u64>;
 
-    /// Cuts or extends the file to `len` bytes.
+    /// Truncates or extends the file to `len` bytes.
     async fn set_len(&self, len: u64) -> io::Result<()>;
 }

@@ -26,7 +26,7 @@ pub struct Members {
     pub learners: Vec<NodeId>,
 }
 
-/// A group as the answering node knows it.
+/// The leader and members of a Raft group, as seen by the replying node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupMembers {
     /// The queue's name; `None` for the metadata.

@@ -1,4 +1,4 @@
-//! Typed facts that a node tells about itself: metrics and tracing in production, white-box checks in simulation.
+//! Typed events that a node emits. Production uses them for metrics and tracing, and simulations for white-box checks.
 
 use std::fmt;
 
@@ -6,19 +6,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, Session};
 
-/// A Raft group of the cluster: 1 is the metadata group, each queue has one above.
+/// The id of a Raft group. The metadata group is 1, and queues have higher ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId(pub u64);
 
 impl GroupId {
     pub const META: Self = Self(1);
 
-    /// Set in the ids of queues that live on one node. No Raft group gets that far.
+    /// The bit that marks the id of a transient queue. Raft group ids never grow this large.
     const TRANSIENT: u64 = 1 << 63;
 
-    /// The `number`th queue that lives and goes with `session`. Several sessions' queues are told apart by what fits in
-    /// of the session; that they are never mixed up is only as certain as that no node restarts 65,536 times while
-    /// another remembers its queues.
+    /// Returns the id of the `number`th transient queue of `session`. The id holds only the low 16 bits of the
+    /// incarnation, so ids can collide if a node restarts 65,536 times while another node still tracks its old queues.
     pub fn transient(session: Session, number: u32) -> Self {
         let (node, incarnation) = (session.node.0 & 0x7fff, session.incarnation & 0xffff);
         Self(Self::TRANSIENT | node << 48 | incarnation << 32 | u64::from(number))
@@ -44,32 +43,32 @@ pub struct Term(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LogIndex(pub u64);
 
-/// What a node found of one group on its disk.
+/// The Raft state of one group that a node recovered from its disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RecoveredState {
     pub group: GroupId,
     pub term: Term,
-    /// Whom the node had voted for in `term`.
+    /// The candidate that the node voted for in `term`.
     pub vote: Option<NodeId>,
     pub commit: LogIndex,
     /// Index and term of the snapshot the log starts after.
     pub snapshot: (LogIndex, Term),
-    /// Index and term of the log's last entry, or the snapshot's.
+    /// The index and term of the last log entry, or of the snapshot if the log is empty.
     pub last: (LogIndex, Term),
 }
 
-/// What happened inside a node. The node and the time are added by the platform.
+/// An event inside a node. The platform adds the node id and the time.
 ///
-/// A history holds hundreds of thousands of these, so what is rare and large is boxed.
+/// A history holds hundreds of thousands of observations, so rare, large variants are boxed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Observation {
-    /// The node runs, with everything it recovered; `incarnation` counts its starts.
+    /// The node finished recovery and is running. `incarnation` increases with each start.
     Started {
         incarnation: u64,
     },
-    /// What one group looked like after recovery, before it took part in anything.
+    /// The state of one group right after recovery, before any Raft activity.
     Recovered(Box<RecoveredState>),
-    /// The group of a queue exists on this node from now on.
+    /// The node opened its replica of a queue's Raft group.
     GroupOpened {
         group: GroupId,
         queue: String,
@@ -81,15 +80,15 @@ pub enum Observation {
     QueueEnded {
         group: GroupId,
     },
-    /// The members that count for this node from the entry at `index` on, each list sorted: told when the group is
-    /// opened (`index` is what is applied by then), when a snapshot takes the log's place, and at each change.
+    /// The group's membership on this node from the entry at `index` on. Both lists are sorted. Emitted when the group
+    /// is opened (`index` is then the applied index), when a snapshot is installed, and on each membership change.
     Members {
         group: GroupId,
         index: LogIndex,
         voters: Box<[NodeId]>,
         learners: Box<[NodeId]>,
     },
-    /// The leader has put a change of the members into its log.
+    /// The leader appended a membership change to its log.
     ChangeBegan {
         group: GroupId,
         index: LogIndex,
@@ -103,7 +102,7 @@ pub enum Observation {
         group: GroupId,
         term: Term,
     },
-    /// One entry joined the node's log (in memory; any entry at or after `index` is replaced by it).
+    /// An entry was appended to the node's in-memory log, replacing any entries at or after `index`.
     Appended {
         group: GroupId,
         index: LogIndex,
@@ -115,13 +114,14 @@ pub enum Observation {
         group: GroupId,
         last: LogIndex,
     },
-    /// A vote for `candidate` in `term` is about to be sent: a promise that must survive a power loss.
+    /// The node is about to send its vote for `candidate` in `term`. The vote must survive a power loss.
     VoteGranted {
         group: GroupId,
         term: Term,
         candidate: NodeId,
     },
-    /// The leader is about to be told that this node holds everything up to `index`: a promise too.
+    /// The node is about to acknowledge the entries up to `index` to the leader. These entries must survive a power
+    /// loss.
     AppendAcknowledged {
         group: GroupId,
         term: Term,
@@ -133,8 +133,7 @@ pub enum Observation {
         index: LogIndex,
         term: Term,
     },
-    /// The entry at `index` was applied; `state_hash` is that of the state machine and of the group's members
-    /// right after.
+    /// The entry at `index` was applied. `state_hash` covers the resulting state machine and group membership.
     Applied {
         group: GroupId,
         index: LogIndex,
@@ -155,30 +154,30 @@ pub enum Observation {
         index: LogIndex,
         term: Term,
     },
-    /// The node entered `term`, higher than any before in this run of it.
+    /// The node entered `term`, its highest term since the process started.
     EnteredTerm {
         group: GroupId,
         term: Term,
     },
-    /// Term and commit index as the disk has them now: what recovery finds is not below either.
+    /// The term and commit index are now durable. Recovery must not return a lower value for either.
     HardStatePersisted {
         group: GroupId,
         term: Term,
         commit: LogIndex,
     },
-    /// The node's disk has again all that the node may have promised to the group: it counts from now on. A disk that
-    /// was never new to the group says nothing.
+    /// A node with a new disk has regained every entry that it may have acknowledged to the group, and counts towards
+    /// the quorum again. Not emitted for a disk that was never new to the group.
     Whole {
         group: GroupId,
         index: LogIndex,
     },
-    /// The queue has numbered all messages up to `last`: those that were not yet are ready from now on.
+    /// The queue has assigned message numbers up to `last`. The newly numbered messages are now ready.
     Enqueued {
         group: GroupId,
         last: u64,
     },
-    /// A consumer of `owner`'s channel `channel` may be served from now on. `prefetch`: how many messages it may hold
-    /// at once; `None` is unlimited.
+    /// A consumer on `channel` of node `owner` can now receive messages. `prefetch` limits its unacked messages; `None`
+    /// is unlimited.
     ConsumerAttached {
         group: GroupId,
         owner: NodeId,
@@ -192,15 +191,15 @@ pub enum Observation {
         channel: u64,
         consumer: u64,
     },
-    /// The queue gave up `owner`, which was silent or removed: right before this it took back what the channel held
-    /// and detached its consumers, without the client's word.
+    /// The queue declared node `owner` lost because it was unreachable or removed. The queue has just requeued the
+    /// channel's unacked messages and detached its consumers, without a request from the client.
     Revoked {
         group: GroupId,
         owner: NodeId,
         channel: u64,
     },
-    /// A client opened a channel on this node: `channel` is the node's own number for it, and `client` where it
-    /// connected from.
+    /// A client opened a channel on this node. `channel` is the node's internal id for it, and `client` is the client's
+    /// address.
     ChannelOpened {
         channel: u64,
         client: String,
@@ -211,8 +210,8 @@ pub enum Observation {
         group: GroupId,
         message: u64,
     },
-    /// The message now belongs to `owner`'s channel `channel`: to its consumer, or to a get if there is none. Without
-    /// acks it is settled at once.
+    /// The queue assigned the message to `channel` of node `owner`, for `consumer` or, if that is `None`, for a
+    /// `basic.get`. In no-ack mode the message is settled immediately.
     Assigned {
         group: GroupId,
         message: u64,
@@ -222,8 +221,8 @@ pub enum Observation {
         /// How often the message was requeued before.
         count: u32,
     },
-    /// The node sent the message to the client of its channel `channel`, under this delivery tag: what it does with
-    /// an assignment, once.
+    /// The node sent the message to the client on `channel`, with delivery tag `tag`. This happens at most once per
+    /// assignment.
     Delivered {
         group: GroupId,
         message: u64,
@@ -236,32 +235,32 @@ pub enum Observation {
         group: GroupId,
         message: u64,
     },
-    /// The queue itself gives the message up: nobody is given it any more, and it is settled once it has arrived where
-    /// dead letters go.
+    /// The queue discarded the message and will not deliver it again. The message is settled once it has been
+    /// dead-lettered.
     GivenUp {
         group: GroupId,
         message: u64,
         reason: Reason,
     },
-    /// The message was published with this priority, above the lowest.
+    /// The message was published with a priority above 0.
     Ranked {
         group: GroupId,
         message: u64,
         priority: u8,
     },
-    /// Something the node could not go on after (a failed sync, a corrupt log); the process ends.
+    /// The node hit an unrecoverable error, such as a failed fsync or a corrupt log, and the process exits.
     Fatal {
         reason: String,
     },
-    /// The message that goes back to the queue next was never sent to the client of `owner`'s channel: it had no room
-    /// left. That is no delivery, and counts as none.
+    /// The message is about to be requeued without having been sent to the client, because the channel's prefetch limit
+    /// was reached. The assignment does not count as a delivery.
     Unseen {
         group: GroupId,
         message: u64,
         owner: NodeId,
         channel: u64,
     },
-    /// The queue lets the consumer hold so many messages from now on; `None` is no limit.
+    /// The consumer's prefetch limit changed. `None` is unlimited.
     ConsumerLimited {
         group: GroupId,
         owner: NodeId,
@@ -271,13 +270,13 @@ pub enum Observation {
     },
 }
 
-/// Why a queue gave a message up.
+/// The reason why a queue discarded or dead-lettered a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Reason {
     Rejected,
     Expired,
     /// The queue was full.
     Length,
-    /// It was returned too often.
+    /// The message was requeued more often than the delivery limit allows.
     DeliveryLimit,
 }

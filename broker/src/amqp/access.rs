@@ -1,7 +1,7 @@
-//! Who may connect, and what a client may do with which queue and exchange: the rules and words are RabbitMQ's.
+//! Authentication of clients and permission checks on queues and exchanges. The rules and error texts are RabbitMQ's.
 //!
-//! Before anybody is refused, this node makes sure that its view is not stale: users and permissions are often made a
-//! moment before they are needed, and through another node.
+//! Before refusing a client, this node catches up with the cluster metadata. Users and permissions are often created
+//! through another node just before they are needed.
 
 use std::{
     collections::BTreeSet,
@@ -22,28 +22,28 @@ use crate::{
     routing::{ExchangeKind, Named, Right, User, equal_in_constant_time},
 };
 
-/// The user that everybody knows.
+/// The well-known default user.
 const GUEST: &str = "guest";
 
-/// Why somebody does not get in who may know the password.
-pub(crate) const GUEST_IS_LOCAL: &str = "it may log in from this machine only: add a user";
+/// The reason given when `guest` tries to log in from another machine.
+pub(crate) const GUEST_IS_LOCAL: &str = "this user can only log in from localhost: add a user";
 
-/// How long to wait for news before somebody is refused. A cluster without a majority has none.
+/// How long to wait for current metadata before refusing a client. Without a majority, catching up never completes.
 const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 
-/// So many permissions are remembered before they are asked for anew.
+/// A channel's permission cache is cleared when it exceeds this many entries.
 const GRANTED_MAX: usize = 1000;
 
-/// The tag of users who publish in others' names.
+/// The user tag that allows publishing with another user's `user-id` property.
 const IMPERSONATOR: &str = "impersonator";
 
-/// What permissions call the exchange without a name.
+/// The name that permission patterns use for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 
-/// What a channel was permitted already.
+/// The permission checks that a channel has already passed.
 #[derive(Default)]
 pub(super) struct Granted {
-    /// How many changes of permissions there had been.
+    /// The metadata's count of permission changes when the cache was created. The cache is stale if the count differs.
     changes: u64,
     all: BTreeSet<(Right, String)>,
 }
@@ -55,8 +55,8 @@ pub(super) enum Kind {
 }
 
 impl<P: Platform> Server<P> {
-    /// Whether a user may log in from `peer` (`host:port`), whatever the password: as in RabbitMQ, guest may not from
-    /// another machine.
+    /// Returns whether the user may log in from `peer` (`host:port`), without checking the password. As in RabbitMQ,
+    /// `guest` can be restricted to loopback addresses.
     pub(crate) fn lets_in(&self, name: &str, peer: &str) -> bool {
         let is_here = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
         name != GUEST
@@ -65,19 +65,19 @@ impl<P: Platform> Server<P> {
             || peer.parse().map_or(true, is_here)
     }
 
-    /// Whether there is a user of that name and password.
+    /// Returns whether the user exists and the password is correct.
     pub(crate) async fn is_login(&self, name: &str, password: &[u8]) -> bool {
         let user = self.made_user(name);
         if self.knows(name, user.as_ref(), password).await {
             return true;
         }
         self.hear_news().await;
-        // A wrong password stays wrong, and took long to check.
+        // Hashing is slow, so check the password again only if the user's record has changed.
         let later = self.made_user(name);
         later != user && self.knows(name, later.as_ref(), password).await
     }
 
-    /// Whether there is a user of that name, made while the cluster ran or in this node's settings.
+    /// Returns whether the user exists, in the cluster metadata or in this node's configuration.
     pub(crate) fn has_user(&self, name: &str) -> bool {
         match self.cluster.meta().access().user(name) {
             Some(user) => user.is_some(),
@@ -85,7 +85,7 @@ impl<P: Platform> Server<P> {
         }
     }
 
-    /// A user who was made or deleted while the cluster ran; the inner `None` is a deleted one.
+    /// Looks up a user in the cluster metadata. Returns `Some(None)` if the user was deleted.
     fn made_user(&self, name: &str) -> Option<Option<User>> {
         self.cluster.meta().access().user(name).map(Option::<&User>::cloned)
     }
@@ -101,10 +101,10 @@ impl<P: Platform> Server<P> {
         }
     }
 
-    /// Whether the user may use the virtual host.
+    /// Checks that the virtual host exists and that the user may access it.
     ///
     /// # Errors
-    /// If not, with the reason in RabbitMQ's words.
+    /// Returns RabbitMQ's error text if either check fails.
     pub(super) async fn enter(&self, user: &str, vhost: &str) -> Result<(), String> {
         if !self.cluster.has_vhost(vhost).await {
             return Err(format!("vhost {vhost} not found"));
@@ -127,13 +127,13 @@ impl<P: Platform> Server<P> {
     }
 }
 
-/// Where a client stands that connects.
+/// Where a client connects from, and the other inputs needed to authenticate it.
 pub(super) struct Door<'a, P: Platform> {
     pub(super) server: &'a Server<P>,
-    /// This node connects to itself for a user whose password it has checked.
+    /// Set for in-process connections, whose password this node has already checked.
     pub(super) is_known: bool,
     pub(super) peer: &'a Peer,
-    /// See [`Platform::certificate`].
+    /// The client's TLS certificate. See [`Platform::certificate`].
     pub(super) certificate: Arc<OnceLock<Vec<u8>>>,
 }
 
@@ -174,8 +174,10 @@ impl<P: Platform> Gate for Door<'_, P> {
 }
 
 impl<P: Platform> Channel<P> {
+    /// Checks that the user has `right` on the queue or exchange `name`.
+    ///
     /// # Errors
-    /// 403 if the client may not do this with the queue or exchange that it calls `name`.
+    /// 403 if the permission is missing.
     pub(super) async fn permit(&mut self, right: Right, kind: Kind, name: &str) -> Result<(), AmqpError> {
         let name = if name.is_empty() && kind == Kind::Exchange { DEFAULT_EXCHANGE } else { name };
         if self.may(right, name) {
@@ -194,14 +196,16 @@ impl<P: Platform> Channel<P> {
         Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
 
-    /// The same for a queue, where an empty name means the one declared last on this channel.
+    /// Checks that the user has `right` on a queue. An empty name means the queue last declared on this channel.
     pub(super) async fn permit_queue(&mut self, right: Right, name: &str) -> Result<(), AmqpError> {
         let name = self.queue_name(name)?;
         self.permit(right, Kind::Queue, name.name()).await
     }
 
+    /// Checks the user's topic permission for a routing key. Only topic exchanges are restricted.
+    ///
     /// # Errors
-    /// 403 if the client may not use the key with this topic exchange; others know no such limits.
+    /// 403 if the permission is missing.
     pub(super) async fn permit_topic(&mut self, right: Right, exchange: &str, key: &str) -> Result<(), AmqpError> {
         if self.may_topic(right, exchange, key) {
             return Ok(());
@@ -217,7 +221,7 @@ impl<P: Platform> Channel<P> {
         Err(AmqpError::new(ReplyCode::AccessRefused, text))
     }
 
-    /// Whether the client may call itself `user` in its messages.
+    /// Returns whether the client may set the `user-id` property of its messages to `user`.
     pub(super) fn may_pass_for(&self, user: &str) -> bool {
         let own = self.parts.user.as_str();
         let is_impersonator = || {

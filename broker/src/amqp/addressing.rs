@@ -1,7 +1,7 @@
-//! What a message's properties ask of the broker: further routing keys (CC and BCC), how long it lives and how urgent
-//! it is, where replies go, and the headers that an exchange may look at.
+//! The message properties that the broker acts on: extra routing keys (CC and BCC), TTL, priority, the reply address,
+//! and headers used for routing.
 //!
-//! Most messages ask nothing, and then their properties are not parsed again.
+//! Most messages set none of these, and their properties are not parsed again.
 
 use amq_protocol::{
     protocol::BasicProperties,
@@ -22,34 +22,35 @@ use crate::routing::{Arguments, TIME_MAX};
 /// The property flags of headers, priority, reply-to and expiration (AMQP 0-9-1, 4.2.6.1).
 const OF_INTEREST: u16 = 1 << 13 | 1 << 11 | 1 << 9 | 1 << 8;
 
-/// The header with routing keys that the message's recipients do not see.
+/// The header with extra routing keys that are hidden from consumers.
 pub(super) const BLIND_COPIES: &str = "BCC";
 
-/// Headers with routing keys beside the message's own.
+/// The headers that carry extra routing keys.
 const COPIES: [&str; 2] = ["CC", BLIND_COPIES];
 
 #[derive(Debug, Default)]
 pub(super) struct Addressing {
-    /// The properties as published, if they have headers. Parsed, they could take a hundred times as much memory.
+    /// The encoded properties as published, if they include headers. The parsed form could take a hundred times as much
+    /// memory.
     with_headers: Option<Bytes>,
     /// The reply address is `amq.rabbitmq.reply-to`.
     wants_direct_reply: bool,
-    /// Routing keys beside the message's own.
+    /// Extra routing keys from the CC and BCC headers.
     pub(super) copies: Vec<String>,
-    /// In milliseconds.
+    /// The message's TTL, in milliseconds.
     pub(super) ttl: Option<u64>,
     pub(super) priority: u8,
-    /// How long a delayed exchange is to keep the message, in milliseconds.
+    /// How long a delayed exchange should hold the message, in milliseconds.
     pub(super) delay: Option<u64>,
     /// The publisher sent an `x-death` header.
     pub(super) is_republished: bool,
 }
 
 impl Addressing {
-    /// Reads a message's properties, and takes out what its recipients must not see.
+    /// Parses a message's properties and removes the BCC header from them.
     ///
     /// # Errors
-    /// 406 for a CC or BCC that is no list of names, and for an expiration that is no number of milliseconds.
+    /// 406 if CC or BCC is not a list of strings, or if the expiration is not a number of milliseconds.
     pub(super) fn take(content: &mut Content) -> Result<Self, AmqpError> {
         let flags = content.properties.first_chunk().map_or(0, |flags| u16::from_be_bytes(*flags));
         if flags & OF_INTEREST == 0 {
@@ -87,7 +88,7 @@ impl Addressing {
         self.parsed().as_ref().map(arguments::headers).unwrap_or_default()
     }
 
-    /// Properties that were taken from, with the blind copies again: whoever keeps the message needs them.
+    /// Returns `visible` with the original BCC header restored, for queues that route the message again later.
     pub(super) fn with_blind_copies(&self, shown: &Bytes) -> Bytes {
         let published = self.parsed();
         let headers = published.as_ref().and_then(|properties| properties.headers().as_ref());
@@ -98,10 +99,10 @@ impl Addressing {
         codec::encode_properties(&properties.with_headers(headers))
     }
 
-    /// Has replies to `amq.rabbitmq.reply-to` go to the publisher's own queue for them.
+    /// Replaces the reply address `amq.rabbitmq.reply-to` with the name of the channel's reply queue.
     ///
     /// # Errors
-    /// 406 if it has none.
+    /// 406 if the channel has no reply queue.
     pub(super) fn direct_replies(&self, content: &mut Content, queue: Option<&str>) -> Result<(), AmqpError> {
         if !self.wants_direct_reply {
             return Ok(());
@@ -109,16 +110,16 @@ impl Addressing {
         let Some(queue) = queue else {
             return Err(AmqpError::new(ReplyCode::PreconditionFailed, "fast reply consumer does not exist"));
         };
-        // What was taken out of them before stays out.
+        // Start from the current properties, so that the BCC header stays removed.
         let shown = codec::decode_properties(&content.properties)?;
         content.properties = codec::encode_properties(&shown.with_reply_to(queue.into()));
         Ok(())
     }
 }
 
-/// Stored properties as their recipients may see them.
+/// Returns stored properties without the headers that are hidden from consumers.
 pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
-    // Each name begins with its length in a table. Most properties have neither, and need not be parsed.
+    // Search for the length-prefixed header names first. Most messages have neither header and need no parsing.
     if stored.windows(4).any(|bytes| bytes == b"\x03BCC" || bytes == b"\x14x-w")
         && let Ok(properties) = codec::decode_properties(&stored)
         && let Some(headers) = properties.headers()
@@ -130,8 +131,10 @@ pub(super) fn without_hidden_headers(stored: Bytes) -> Bytes {
     stored
 }
 
+/// Parses the `expiration` property into milliseconds.
+///
 /// # Errors
-/// 406 for what is no number of milliseconds, or more than ten years.
+/// 406 if the value is not a number or exceeds ten years.
 pub(super) fn milliseconds(expiration: &str) -> Result<u64, AmqpError> {
     let wrong = match expiration.parse::<u64>() {
         Ok(time) if time <= TIME_MAX.unsigned_abs() => return Ok(time),
@@ -141,10 +144,10 @@ pub(super) fn milliseconds(expiration: &str) -> Result<u64, AmqpError> {
     Err(AmqpError::new(ReplyCode::PreconditionFailed, format!("invalid expiration '{expiration}': {wrong}")))
 }
 
-/// The routing keys that headers ask for beside the message's own.
+/// Returns the extra routing keys in the CC and BCC headers.
 ///
 /// # Errors
-/// 406 for a list of anything else.
+/// 406 if either header is not a list of strings.
 pub(super) fn copies(headers: &FieldTable) -> Result<Vec<String>, AmqpError> {
     let mut copies = Vec::new();
     for name in COPIES {

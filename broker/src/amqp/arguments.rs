@@ -1,4 +1,4 @@
-//! Field tables as the rest of the broker knows them.
+//! Converts AMQP field tables to the broker's own `Arguments` type.
 
 use amq_protocol::{
     protocol::BasicProperties,
@@ -8,12 +8,12 @@ use amq_protocol::{
 use super::codec;
 use crate::routing::{Arguments, Value};
 
-/// A client's table.
+/// Converts a field table to `Arguments`.
 pub(crate) fn arguments(table: &FieldTable) -> Arguments {
     table.inner().iter().map(|(name, value)| (name.to_string(), self::value(value))).collect()
 }
 
-/// The headers of a message.
+/// Returns the headers of a message as `Arguments`.
 pub(super) fn headers(properties: &BasicProperties) -> Arguments {
     properties.headers().as_ref().map(arguments).unwrap_or_default()
 }
@@ -35,7 +35,7 @@ pub(super) fn value(value: &AMQPValue) -> Value {
     }
 }
 
-/// A whole number, in whichever integer type the client chose.
+/// Converts a value of any AMQP integer type. Returns `None` for other types.
 pub(super) fn integer(value: &AMQPValue) -> Option<i64> {
     let number = match *value {
         AMQPValue::ShortShortInt(n) => n.into(),

@@ -1,10 +1,10 @@
-//! What a connection is told of its own back-pressure: `connection.blocked` while one of its channels is stopped
-//! because a queue has not caught up with what was published to it, or the node's queues hold too much, and
-//! `connection.unblocked` once none is.
+//! Notifies a client of backpressure. `connection.blocked` is sent when a channel pauses because a queue is behind on
+//! publishes or the node's queues hold too much data. `connection.unblocked` is sent when no channel is paused any
+//! more.
 //!
-//! A request to hold back, no more: of a client that goes on, a megabyte is taken, and then nothing is read. Only
-//! clients that named the capability in the handshake hear it. The methods are RabbitMQ's extension of AMQP 0-9-1;
-//! there they tell of a whole node that is short of memory or disk.
+//! The notification is advisory. If the client keeps publishing, the broker buffers one megabyte and then stops reading
+//! the socket. Only clients that advertised the capability in the handshake are notified. Both methods are RabbitMQ
+//! extensions to AMQP 0-9-1, where they signal a node-wide memory or disk alarm.
 
 use std::cell::Cell;
 
@@ -15,22 +15,22 @@ use super::outgoing::Outgoing;
 pub(super) struct Blockade {
     outgoing: Outgoing,
     understood: bool,
-    /// Channels that are stopped.
+    /// The number of blocked channels.
     stopped: Cell<u32>,
 }
 
 impl Blockade {
-    /// `understood` by the client are `connection.blocked` and its opposite.
+    /// Creates a notifier. `supported` is whether the client advertised the `connection.blocked` capability.
     pub(super) fn new(outgoing: Outgoing, understood: bool) -> Self {
         Self { outgoing, understood, stopped: Cell::new(0) }
     }
 
-    /// Whether the client knows that it is not to publish.
+    /// Returns whether the client was sent `connection.blocked` and has not been unblocked since.
     pub(super) fn asks_to_hold_back(&self) -> bool {
         self.understood && self.stopped.get() > 0
     }
 
-    /// A channel stops, for this reason.
+    /// Records that a channel is blocked. The first blocked channel triggers `connection.blocked` with `reason`.
     pub(super) fn stop(&self, reason: &str) {
         self.stopped.set(self.stopped.get() + 1);
         if self.stopped.get() == 1 {
@@ -38,7 +38,8 @@ impl Blockade {
         }
     }
 
-    /// A channel that was stopped goes on. One that is aborted meanwhile does not: its connection ends with it.
+    /// Records that a channel has resumed. The last channel to resume triggers `connection.unblocked`. An aborted
+    /// channel need not call this, because its connection ends too.
     pub(super) fn go_on(&self) {
         self.stopped.set(self.stopped.get() - 1);
         if self.stopped.get() == 0 {

@@ -1,4 +1,4 @@
-//! One channel: takes its client's requests and the cluster's events, in order, one at a time.
+//! The task of one AMQP channel. It handles client requests and cluster events in order, one at a time.
 
 use std::{
     cell::{Cell, RefCell},
@@ -38,101 +38,104 @@ use crate::{
     seats::Seat,
 };
 
-/// Requests (a message counts for every queue that it goes to) or events taken before the other side and other tasks
-/// have their turn.
+/// The maximum number of requests, and of events, that a channel handles before it yields to other tasks. A publish
+/// counts once for each target queue.
 const BATCH: usize = 64;
 
-/// So many deleted queues are remembered before those are forgotten that nobody can name any more.
+/// When a channel's set of deleted queues reaches this size, queues that have left the metadata are pruned from it.
 const DELETED_MAX: usize = 1000;
 
-/// How long a channel that its client closes waits for its last acks to be settled.
+/// How long a channel closed by its client waits for its last acks to be applied.
 pub(super) const SETTLE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// The longest that a chaos point keeps a channel from looking at what the cluster tells.
+/// The maximum time by which a chaos point delays a channel's handling of cluster events.
 const LATE_MAX: Duration = Duration::from_millis(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum State {
     Open,
-    /// The broker has closed it and waits for the client's `channel.close-ok`. The cluster knows.
+    /// The broker has closed the channel and awaits `channel.close-ok`. The cluster has been notified.
     Closing,
-    /// It is over. The cluster knows.
+    /// The channel is fully closed. The cluster has been notified.
     Closed,
 }
 
-/// What a channel is made of.
+/// The identifiers and shared handles that a connection passes to a new channel.
 pub(super) struct Parts<P: Platform> {
     pub(super) server: Rc<Server<P>>,
-    /// The client's number for it, within the connection.
+    /// The AMQP channel number, chosen by the client and unique within the connection.
     pub(super) number: u16,
-    /// The cluster's number for it, within the session.
+    /// The channel's id in the cluster, unique within the node's session.
     pub(super) id: u64,
-    /// What the log calls the client.
+    /// Identifies the client in log messages.
     pub(super) label: Rc<str>,
     pub(super) user: String,
     /// The virtual host that the client has opened.
     pub(super) vhost: Rc<str>,
-    /// The connection's number, within the session.
+    /// The connection's id, unique within the node's session.
     pub(super) connection: u64,
-    /// The client understands `basic.cancel` from the broker.
+    /// Whether the client supports `basic.cancel` sent by the broker.
     pub(super) cancel_notify: bool,
     pub(super) outgoing: Outgoing,
     pub(super) blockade: Rc<Blockade>,
-    /// For a planted bug: the last tag of the connection's ended channels, by their numbers. Otherwise empty.
+    /// The last confirm tag of each closed channel of the connection, by channel number. Filled only by the planted bug
+    /// `TagsGoOn`.
     pub(super) tags: Rc<RefCell<BTreeMap<u16, u64>>>,
     pub(super) inbox: Rc<Inbox>,
     pub(super) events: Events<P>,
-    /// Shared with the connection's reader.
+    /// The channel's state, shared with the connection's reader.
     pub(super) state: Rc<Cell<State>>,
     pub(super) endings: mpsc::UnboundedSender<Ending>,
-    /// What whoever runs the node can see of it.
+    /// The channel's status as shown to operators.
     pub(super) status: Rc<RefCell<ChannelStatus>>,
 }
 
 pub(super) struct Channel<P: Platform> {
     pub(super) parts: Parts<P>,
-    /// Since `confirm.select`.
+    /// Publisher confirm state, set by `confirm.select`.
     pub(super) confirms: Option<Confirms>,
-    /// It has published something.
+    /// Acquired on the first publish, so that the metrics count this channel as a publisher.
     pub(super) publishes: Option<Seat>,
     pub(super) unacked: Unacked,
     pub(super) timeouts: Timeouts,
-    /// By the cluster's number for them.
+    /// The channel's consumers, by consumer id.
     pub(super) consumers: BTreeMap<u64, Consumer>,
-    /// Since `tx.select`.
+    /// The open transaction, set by `tx.select`.
     pub(super) transaction: Option<Transaction>,
-    /// What the transaction published is on its way; the client hears nothing of each.
+    /// Set while a commit is submitting its publishes. Their confirms are not sent to the client.
     pub(super) committing: bool,
-    /// For consumers started from now on; 0 is unlimited.
+    /// The prefetch limit for new consumers; 0 is unlimited.
     pub(super) prefetch: u16,
-    /// Over all consumers of the channel; 0 is unlimited.
+    /// The prefetch limit shared by all consumers of the channel; 0 is unlimited.
     pub(super) prefetch_shared: u16,
     /// Deliveries that wait until the shared prefetch allows them.
     pub(super) parked: VecDeque<(GroupId, u64, Delivery)>,
     pub(super) sharing: Sharing,
-    /// Where replies to `amq.rabbitmq.reply-to` go: a queue's name, and its consumer.
+    /// The queue name and consumer id that receive direct replies (`amq.rabbitmq.reply-to`).
     pub(super) replies: Option<(String, u64)>,
-    /// What an empty queue name stands for.
+    /// The queue last declared on this channel. An empty queue name refers to it.
     pub(super) last_queue: Option<FullName>,
-    /// A queue that has more publishes waiting than it should; no request is taken until it has caught up.
+    /// A queue whose backlog of publishes exceeds the limit. The channel handles no requests until that queue catches
+    /// up.
     pub(super) backlogged: Option<GroupId>,
-    /// How many more queues than one each the messages of this turn went to: that is work as well.
+    /// The number of message copies in the current batch beyond one per publish. They count towards `BATCH`.
     pub(super) copies: usize,
     pub(super) granted: Granted,
-    /// The operation that a request waits for, and its outcome once that is known.
+    /// The queue and sequence number of the operation that the current request is waiting for.
     awaited: Option<(GroupId, u64)>,
     answer: Option<Outcome>,
     /// Queues that were deleted while the channel used them.
     pub(super) deleted: BTreeSet<GroupId>,
-    /// The last settle that was submitted to each queue.
+    /// The sequence number of the last settle submitted to each queue.
     pub(super) settling: BTreeMap<GroupId, u64>,
-    /// The last settle that may have given messages of each queue up, since a get last found nothing.
+    /// For each queue, the sequence number of the last settle that may have dead-lettered messages. Cleared when a
+    /// `basic.get` waits for those messages.
     pub(super) given_up: BTreeMap<GroupId, u64>,
-    /// How many consumers the status lists, and the number of the last.
+    /// The consumer count and highest consumer id at the last status update, used to detect changes.
     listed: (usize, u64),
 }
 
-/// What a request leads to.
+/// Whether the channel continues or ends after a request.
 pub(super) enum Flow {
     Continue,
     End(End),
@@ -180,10 +183,10 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Serves the channel until either side closes it, or the connection.
+    /// Runs the channel until either side closes the channel or its connection.
     pub(super) async fn run(mut self) {
         let mut result = self.work().await;
-        // Publishers are told what became of their publishes before they have to go.
+        // If the node is shutting down, wait for outstanding confirms before disconnecting the publisher.
         if self.cluster().is_leaving() {
             self.confirm_rest().await;
         }
@@ -191,13 +194,13 @@ impl<P: Platform> Channel<P> {
         if result.is_ok() && !self.cluster().platform().sabotaged(Sabotage::CloseBeforeAcks) {
             result = self.settled().await.and(result);
         }
-        debug_assert!(self.backlogged.is_none(), "a channel that takes no requests does not end by one");
+        debug_assert!(self.backlogged.is_none(), "a backlogged channel cannot be closed by a request");
         if let Some(confirms) = &self.confirms
             && self.cluster().platform().sabotaged(Sabotage::TagsGoOn)
         {
             self.parts.tags.borrow_mut().insert(self.parts.number, confirms.latest());
         }
-        // The client has never seen it: that is no delivery that failed.
+        // Parked deliveries never reached the client, so they must not count as failed deliveries.
         self.release_parked(|_| true);
         let Parts { number, id, label, outgoing, inbox, state, endings, server, status, .. } = &self.parts;
         let (end_state, ending) = match result {
@@ -217,7 +220,7 @@ impl<P: Platform> Channel<P> {
         status.take();
         inbox.close();
         state.set(end_state);
-        // Nobody listens if the connection is gone already.
+        // The send fails only if the connection has already ended.
         let _ = endings.send(ending);
     }
 
@@ -285,7 +288,7 @@ impl<P: Platform> Channel<P> {
         status.transactional = self.transaction.is_some();
         status.unacked = self.unacked.count() as u64;
         status.unconfirmed = self.confirms.as_ref().map_or(0, Confirms::waiting) as u64;
-        // Numbers of consumers only rise, so another set of them has another length or another last one.
+        // Consumer ids only increase, so any change to the set changes its size or its highest id.
         let listed = (self.consumers.len(), self.consumers.last_key_value().map_or(0, |(number, _)| *number));
         if self.listed != listed {
             self.listed = listed;
@@ -295,7 +298,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Waits until a request may be taken or an event is there, which it handles.
+    /// Waits until the next request can be handled or a cluster event arrives. An event is handled here.
     async fn something_to_do(&mut self) {
         let backlog_low = self.parts.server.config.backlog_max / 2;
         let Parts { outgoing, inbox, events, server, .. } = &mut self.parts;
@@ -316,7 +319,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Waits until it is known what became of each publish, unless that takes too long.
+    /// Waits up to `SETTLE_TIMEOUT` for the outcome of every unconfirmed publish.
     async fn confirm_rest(&mut self) {
         let patience = self.cluster().platform().sleep(SETTLE_PATIENCE);
         let mut patience = std::pin::pin!(patience);
@@ -349,7 +352,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Acts on what the cluster tells.
+    /// Handles an event from the cluster.
     pub(super) fn on_event(&mut self, event: ChannelEvent) {
         match event {
             ChannelEvent::Outcome { group, sequence, outcome } => {
@@ -361,7 +364,7 @@ impl<P: Platform> Channel<P> {
                     confirms.last_decides = self.parts.server.cluster.platform().sabotaged(Sabotage::LastQueueDecides);
                     match outcome {
                         Outcome::Ended | Outcome::Full => confirms.refused(group, sequence),
-                        // Any other means that the operation was applied. Those of settles are nobody's concern.
+                        // Any other outcome means that the operation was applied. Outcomes of settles are ignored.
                         _ => drop(confirms.applied(group, sequence)),
                     }
                 }
@@ -376,14 +379,16 @@ impl<P: Platform> Channel<P> {
                     confirms.queue_gone(group, true);
                 }
             }
-            // Its consumers would hold messages that this node cannot deliver, and the queue would never get shorter.
+            // Close the connection: its consumers would hold messages that this node cannot deliver, and the queue
+            // would never shrink.
             ChannelEvent::Behind { group } => {
                 let reason = "this node's disk has no room to catch up with a queue: connect to another node";
                 self.cluster().clients().close_users(Some(self.parts.connection), group, reason);
             }
             ChannelEvent::QueueDeleted { group } | ChannelEvent::QueueLost { group } => {
                 self.forget(group);
-                // What a transient queue had taken was in it when it was deleted, or came too late to be routed there.
+                // Pending publishes to a deleted transient queue are acked: each was either enqueued before the
+                // deletion or too late to be routed there.
                 let kept = group.is_transient() && matches!(event, ChannelEvent::QueueDeleted { .. });
                 if let Some(confirms) = &mut self.confirms {
                     confirms.queue_gone(group, !kept);
@@ -393,7 +398,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// The queue is gone. The metadata may still know it for a moment.
+    /// Marks a queue as deleted and drops the channel's state for it. The metadata may still list the queue briefly.
     fn forget(&mut self, group: GroupId) {
         self.settling.remove(&group);
         self.given_up.remove(&group);
@@ -443,10 +448,10 @@ impl<P: Platform> Channel<P> {
         self.reply(AMQPClass::Basic(method));
     }
 
-    /// Submits an operation and waits for its outcome, acting on whatever else happens meanwhile. Cancel-safe: the
-    /// operation goes on without its asker.
+    /// Submits an operation and waits for its outcome, handling other events meanwhile. Cancel-safe: the operation
+    /// proceeds if the future is dropped.
     pub(super) async fn outcome(&mut self, group: GroupId, operation: Operation) -> Result<Outcome, QueueGone> {
-        // An answer that came after its asker had stopped waiting is not this one's.
+        // Discard any outcome left over from a cancelled call.
         self.answer = None;
         self.awaited = Some((group, self.cluster().submit(group, operation)));
         loop {
@@ -463,7 +468,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Waits for `future`, acting on whatever the cluster tells meanwhile.
+    /// Awaits `future` while handling cluster events.
     pub(super) async fn meanwhile<T>(&mut self, future: impl Future<Output = T>) -> T {
         let mut future = pin!(future);
         loop {
@@ -477,24 +482,24 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// The next event that the client has room for. Cancel-safe.
+    /// Waits for space in the output buffer, then returns the next cluster event. Cancel-safe.
     pub(super) async fn next_event(&mut self) -> ChannelEvent {
         self.parts.outgoing.room().await;
         match self.parts.events.recv().await {
             Some(event) => event,
-            // The cluster ends before its channels only when the whole node does.
+            // The event stream closes only when the whole node is stopping.
             None => std::future::pending().await,
         }
     }
 
-    /// Changes the metadata and waits until the change is visible here.
+    /// Changes the metadata and waits until the change is visible on this node.
     pub(super) async fn change_meta(&mut self, operation: MetaOperation) -> Result<MetaOutcome, AmqpError> {
         loop {
             let cluster = self.cluster().clone();
             let operation = operation.clone();
             match self.meanwhile(async move { cluster.change_meta(operation).await }).await {
                 MetaOutcome::Refused(refusal) => return Err(refusal.into()),
-                // Applied, but what came of it is not known: every operation may be repeated.
+                // The operation was applied, but its outcome is unknown. Every metadata operation is safe to retry.
                 MetaOutcome::Missed => {}
                 outcome => return Ok(outcome),
             }

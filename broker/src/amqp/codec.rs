@@ -1,8 +1,8 @@
-//! Frames: bytes to [`Frame`] and back (AMQP 0-9-1, 4.2).
+//! Encodes and decodes a [`Frame`] (AMQP 0-9-1, 4.2).
 //!
-//! Methods are parsed and written by `amq-protocol`, but for the three most frequent ones. The frame around them and
-//! content properties are handled here: properties stay in their wire encoding (checked once on the way in), so that a
-//! message passes through the broker without being taken apart.
+//! `amq-protocol` parses and writes all methods except the three most frequent. Framing and content properties are
+//! handled here. Properties are validated once on arrival and stay in wire encoding, so a message passes through the
+//! broker without being re-encoded.
 
 mod frequent;
 
@@ -24,9 +24,9 @@ use super::nesting;
 pub const FRAME_OVERHEAD: usize = 8;
 const FRAME_HEAD: usize = 7;
 
-/// What a client sends first (AMQP 0-9-1, 4.2.2).
+/// The first bytes that a client sends (AMQP 0-9-1, 4.2.2).
 pub const PROTOCOL_HEADER: [u8; 8] = *b"AMQP\x00\x00\x09\x01";
-/// The same from a client of AMQP 0-9, which says nothing else that is different.
+/// The protocol header of AMQP 0-9. Such clients are otherwise treated as 0-9-1 clients.
 pub const EARLIER_HEADER: [u8; 8] = *b"AMQP\x01\x01\x00\x09";
 
 /// The only class that carries content.
@@ -43,15 +43,15 @@ pub enum Frame {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ContentHeader {
     pub class: u16,
-    /// Bytes of body to come, over all body frames.
+    /// The total size of the body frames' payloads, in bytes.
     pub body_size: u64,
-    /// Property flags and values in wire encoding; known to parse.
+    /// Property flags and values in wire encoding, already validated.
     pub properties: Bytes,
     /// The `user-id` property, which the broker must check.
     pub user_id: Option<String>,
 }
 
-/// Bytes that are no frame. The connection cannot go on after one.
+/// A frame could not be decoded. The connection must be closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("frame of type {0}")]
@@ -64,18 +64,19 @@ pub enum FrameError {
     Syntax(&'static str),
     #[error("tables nested deeper than {} levels", nesting::LIMIT)]
     TooDeep,
-    /// A sound `basic.qos` that asks for more than any queue has. `amq-protocol` drops the field while it parses.
+    /// A well-formed `basic.qos` with a non-zero `prefetch_size`, which is unsupported. It is detected here because
+    /// `amq-protocol` drops the field.
     #[error("prefetch_size!=0 ({0})")]
     PrefetchSize(u32),
     #[error("a header frame holds a method")]
     MethodAsHeader,
 }
 
-/// Takes one frame off the front of `buffer`; `None` if it is not all there yet. `frame_max` counts whole frames, in
-/// bytes; 0 is no limit.
+/// Removes one frame from the front of `buffer`. Returns `None` if the frame is incomplete. `frame_max` is the maximum
+/// size of a whole frame in bytes; 0 is unlimited.
 ///
 /// # Errors
-/// As soon as the bytes at hand cannot become a frame.
+/// Fails as soon as the buffered bytes cannot be the start of a valid frame.
 pub fn decode(buffer: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, FrameError> {
     let Some(&kind) = buffer.first() else { return Ok(None) };
     if ![FRAME_METHOD, FRAME_HEADER, FRAME_BODY, FRAME_HEARTBEAT].contains(&kind) {
@@ -109,7 +110,7 @@ pub fn decode(buffer: &mut BytesMut, frame_max: u32) -> Result<Option<Frame>, Fr
     }
 }
 
-/// Ends a frame of which only the last byte is missing: a planted bug.
+/// Planted bug: appends the end octet to a frame that lacks only its last byte.
 pub(super) fn put_missing_end(buffer: &mut BytesMut) {
     if let [_, _, _, a, b, c, d, payload @ ..] = &buffer[..]
         && payload.len() == u32::from_be_bytes([*a, *b, *c, *d]) as usize
@@ -118,10 +119,10 @@ pub(super) fn put_missing_end(buffer: &mut BytesMut) {
     }
 }
 
-/// The method in a frame's payload.
+/// Decodes the payload of a method frame.
 ///
 /// # Errors
-/// If it is none, or nested too deeply.
+/// Fails if the payload is not a valid method or its tables are nested too deeply.
 pub fn decode_method(payload: &[u8]) -> Result<AMQPClass, FrameError> {
     if let Some(method) = frequent::read(payload) {
         return Ok(method);
@@ -143,7 +144,7 @@ pub fn decode_method(payload: &[u8]) -> Result<AMQPClass, FrameError> {
 }
 
 fn decode_header(mut payload: Bytes) -> Result<ContentHeader, FrameError> {
-    // Where a method has its number, a header has zero.
+    // Bytes 2 and 3 hold the method id in a method frame, and are zero in a content header.
     if payload.get(2..4) != Some(&[0, 0]) && decode_method(&payload).is_ok() {
         return Err(FrameError::MethodAsHeader);
     }
@@ -161,7 +162,7 @@ fn decode_header(mut payload: Bytes) -> Result<ContentHeader, FrameError> {
 /// Parses content properties in wire encoding.
 ///
 /// # Errors
-/// If there is anything else in `bytes`, or headers nested too deep.
+/// Fails on malformed or trailing bytes, and on headers that are nested too deeply.
 pub fn decode_properties(bytes: &[u8]) -> Result<BasicProperties, FrameError> {
     if let Some(table) = nesting::properties_table(bytes)
         && !nesting::is_shallow(table)
@@ -174,12 +175,12 @@ pub fn decode_properties(bytes: &[u8]) -> Result<BasicProperties, FrameError> {
     }
 }
 
-/// Content properties in wire encoding.
+/// Encodes content properties in wire format.
 pub fn encode_properties(properties: &BasicProperties) -> Bytes {
     written(gen_properties(properties)(WriteContext::from(Vec::new()))).into()
 }
 
-/// A field's value in wire encoding.
+/// Encodes a field value in wire format.
 pub(super) fn encode_value(value: &AMQPValue) -> Vec<u8> {
     written(gen_value(value)(WriteContext::from(Vec::new())))
 }
@@ -196,7 +197,7 @@ pub fn put_method(out: &mut Vec<u8>, channel: u16, method: &AMQPClass) {
     out.push(FRAME_END);
 }
 
-/// Appends a content header and the body in as many frames as `frame_max` asks for (0: one).
+/// Appends a content header and the body, split into frames of at most `frame_max` bytes (0 is unlimited).
 pub fn put_content(out: &mut Vec<u8>, channel: u16, properties: &[u8], body: &[u8], frame_max: u32) {
     let mut fixed = [0; 12];
     fixed[..2].copy_from_slice(&BASIC_CLASS.to_be_bytes());

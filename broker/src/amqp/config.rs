@@ -1,4 +1,4 @@
-//! What an operator may set of the client side.
+//! Configuration of the AMQP server.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,38 +12,40 @@ use super::CertificateName;
 /// Settings of [`serve`](super::serve). The defaults are RabbitMQ's.
 #[derive(Clone, Debug)]
 pub struct AmqpConfig {
-    /// Name → password.
+    /// Passwords by user name.
     pub users: BTreeMap<String, String>,
-    /// The user guest may log in from this node's own machine only.
+    /// Whether the user `guest` may log in only from loopback addresses.
     pub guest_is_local: bool,
-    /// Virtual hosts beside "/".
+    /// Virtual hosts to create in addition to "/".
     pub vhosts: BTreeSet<String>,
-    /// The interval suggested to clients, in whole seconds; zero suggests none. A client may choose another.
+    /// The heartbeat interval proposed to clients, in whole seconds; zero proposes no heartbeats. A client may choose a
+    /// different interval.
     pub heartbeat: Duration,
-    /// Bytes in a frame, at least [`FRAME_MAX_LEAST`].
+    /// The maximum frame size in bytes, at least [`FRAME_MAX_LEAST`].
     pub frame_max: u32,
-    /// Channels per connection.
+    /// The maximum number of channels per connection.
     pub channel_max: u16,
-    /// Bytes in a message's body.
+    /// The maximum size of a message body, in bytes.
     pub message_size_max: u64,
-    /// Bytes submitted to a queue and not yet applied here, beyond which its publishers are stopped until it is half of
-    /// that.
+    /// The limit on bytes submitted to a queue but not yet applied on this node. Above it, the queue's publishers are
+    /// blocked until the backlog falls to half the limit.
     pub backlog_max: usize,
-    /// Bytes that messages may take on the node, over all queues, before publishers have to wait.
+    /// The memory limit for messages in all queues of the node, in bytes. Above it, publishers are blocked.
     pub contents_max: u64,
-    /// So many messages at once are on their way to a consumer that set no limit. A queue may have millions: given to
-    /// it all at once, they would take memory on every node, and nobody else would get any.
+    /// The maximum number of messages in flight to a consumer without a prefetch limit. Assigning a long queue to one
+    /// consumer at once would take memory on every node and starve other consumers.
     pub window: u32,
-    /// How long a client may keep a message that it neither acks nor gives back, before its channel is closed; zero: as
-    /// long as it likes.
+    /// How long a delivery may stay unsettled before its channel is closed; zero disables the timeout.
     pub consumer_timeout: Duration,
-    /// The delivery limit of new quorum queues with a dead-letter exchange, unless declaration or policy names one.
+    /// The default delivery limit for new quorum queues with a dead-letter exchange. A queue argument or policy
+    /// overrides it.
     pub delivery_limit: Option<u32>,
-    /// Clients that connect by TLS with a certificate may log in as the user that this part of it names.
+    /// Enables login by TLS client certificate, and selects the part of the certificate that is the user name.
     pub certificate_login: Option<CertificateName>,
     /// How long a client may take to log in.
     pub handshake_timeout: Duration,
-    /// Connections at once, also of clients that have not logged in yet; others are hung up on.
+    /// The maximum number of connections, including those still in the handshake. Further connections are closed at
+    /// once.
     pub connections_max: usize,
 }
 
@@ -51,7 +53,7 @@ pub struct AmqpConfig {
 pub const FRAME_MAX_LEAST: u32 = 4096;
 
 impl AmqpConfig {
-    /// Bytes of messages that a node may hold before it is short of memory; publishers go on once it is below that.
+    /// Returns the memory alarm threshold in bytes: 90% of `contents_max`. Blocked publishers resume below it.
     pub fn contents_alarm(&self) -> u64 {
         self.contents_max / 10 * 9
     }

@@ -1,31 +1,31 @@
-//! Publisher confirms of one channel: which publishes are still open, and which acks to send.
+//! Publisher confirms of one channel: tracks pending publishes and decides which acks and nacks to send.
 //!
-//! A publish is confirmed when every queue that it was routed to has applied it. Confirms may be ready in any order;
-//! an ack with `multiple` covers every lower tag too, so it may only reach up to the lowest one that is still open.
+//! A publish is confirmed when every target queue has applied it. Confirms can become ready in any order. An ack with
+//! `multiple` also covers all lower tags, so it must stay below the lowest pending tag.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::platform::GroupId;
 
-/// The channel's publishes since `confirm.select`.
+/// The confirm state of a channel's publishes since `confirm.select`.
 #[derive(Debug, Default)]
 pub(super) struct Confirms {
-    /// The tag of the latest publish: 1 and up.
+    /// The tag of the latest publish. Tags start at 1.
     last: u64,
-    /// Publishes that some queue has not answered yet.
+    /// Publishes that still await the outcome from at least one queue, by tag.
     open: BTreeMap<u64, Open>,
-    /// Which publish an operation belongs to.
+    /// Maps each pending operation (queue and sequence number) to the tag of its publish.
     operations: BTreeMap<(GroupId, u64), u64>,
     acked: BTreeSet<u64>,
     nacked: BTreeSet<u64>,
-    /// A planted bug: only the last answer to a publish counts.
+    /// Planted bug: only the last queue's outcome decides between ack and nack.
     pub(super) last_decides: bool,
 }
 
 #[derive(Debug)]
 struct Open {
     queues: usize,
-    /// A queue it went to is gone.
+    /// A target queue refused the message or was lost, so the publish will be nacked.
     lost: bool,
 }
 
@@ -37,12 +37,12 @@ pub(super) enum Confirm {
 }
 
 impl Confirms {
-    /// For a channel whose first publish has a tag one above `last`: 0, unless a bug is planted.
+    /// Creates a tracker whose first publish gets the tag `last + 1`. `last` is 0 except under a planted bug.
     pub(super) fn after(last: u64) -> Self {
         Self { last, ..Self::default() }
     }
 
-    /// Counts a publish that became `operations`, one for each queue. With none it is confirmed at once.
+    /// Records a publish with one operation per target queue. A publish with no operations is acked at once.
     pub(super) fn published(&mut self, operations: impl IntoIterator<Item = (GroupId, u64)>) {
         self.last += 1;
         let tag = self.last;
@@ -58,7 +58,7 @@ impl Confirms {
         }
     }
 
-    /// The latest publish is nacked, whatever its queues say.
+    /// Marks the latest publish to be nacked, regardless of the outcomes from its queues.
     pub(super) fn refuse_latest(&mut self) {
         if let Some(open) = self.open.get_mut(&self.last) {
             open.lost = true;
@@ -67,46 +67,47 @@ impl Confirms {
         }
     }
 
-    /// How many publishes are not answered yet.
+    /// Returns the number of publishes that await an outcome.
     pub(super) fn waiting(&self) -> usize {
         self.open.len()
     }
 
-    /// Whether some publish is not answered yet.
+    /// Returns whether any publish awaits an outcome.
     pub(super) fn is_waiting(&self) -> bool {
         !self.open.is_empty()
     }
 
-    /// How many publishes are about to be acked.
+    /// Returns the number of publishes whose ack is ready but not yet sent.
     pub(super) fn acked(&self) -> usize {
         self.acked.len()
     }
 
-    /// Whether a publish that nobody was told of yet was refused.
+    /// Returns whether any nack is ready but not yet sent.
     pub(super) fn any_refused(&self) -> bool {
         !self.nacked.is_empty()
     }
 
-    /// The tag of the latest publish; 0 before the first.
+    /// Returns the tag of the latest publish, or 0 before the first.
     pub(super) fn latest(&self) -> u64 {
         self.last
     }
 
-    /// An operation was applied. Whether it was one of a publish.
+    /// Records that a queue applied an operation. Returns whether the operation belonged to a publish.
     pub(super) fn applied(&mut self, group: GroupId, sequence: u64) -> bool {
         let Some(tag) = self.operations.remove(&(group, sequence)) else { return false };
         self.answered(tag, false);
         true
     }
 
-    /// An operation came after its queue's end: what it published is kept nowhere there.
+    /// Records that a deleted or full queue refused an operation. Its publish will be nacked.
     pub(super) fn refused(&mut self, group: GroupId, sequence: u64) {
         if let Some(tag) = self.operations.remove(&(group, sequence)) {
             self.answered(tag, true);
         }
     }
 
-    /// The queue is gone, and will not answer any more: what it had not answered for is `lost`, or as good as answered.
+    /// Resolves all pending operations of a queue that will no longer respond. They count as refused if `lost` is set,
+    /// and as applied otherwise.
     pub(super) fn queue_gone(&mut self, group: GroupId, lost: bool) {
         let gone: Vec<_> =
             self.operations.range((group, 0)..=(group, u64::MAX)).map(|(key, tag)| (*key, *tag)).collect();
@@ -127,12 +128,12 @@ impl Confirms {
         }
     }
 
-    /// What is ready to be told, in as few frames as possible. Each tag is told once.
+    /// Removes and returns the ready confirms, combined into as few frames as possible. Each tag is confirmed once.
     pub(super) fn take_ready(&mut self) -> Vec<Confirm> {
         if self.acked.is_empty() && self.nacked.is_empty() {
             return Vec::new();
         }
-        // Nacks first: an ack that covers several tags must find the nacked ones already settled.
+        // Send nacks first, so that a later ack with `multiple` does not cover the nacked tags.
         let mut ready: Vec<_> = std::mem::take(&mut self.nacked).into_iter().map(|tag| Confirm::Nack { tag }).collect();
         let lowest_open = self.open.first_key_value().map_or(u64::MAX, |(tag, _)| *tag);
         let above = self.acked.split_off(&lowest_open);
@@ -191,7 +192,7 @@ mod tests {
         assert_eq!(confirms.take_ready(), [Confirm::Nack { tag: 2 }, Confirm::Ack { tag: 1, multiple: false }]);
     }
 
-    /// The client's side of confirms: what each frame settles.
+    /// Applies a confirm as a client would, moving the tags that it covers from `open` to `confirmed`.
     fn receive(open: &mut BTreeSet<u64>, told: &mut BTreeMap<u64, bool>, confirm: Confirm) {
         let (tags, ack): (Vec<u64>, _) = match confirm {
             Confirm::Ack { tag, multiple: true } => (open.range(..=tag).copied().collect(), true),
@@ -199,7 +200,7 @@ mod tests {
             Confirm::Nack { tag } => (vec![tag], false),
         };
         for tag in tags {
-            assert!(open.remove(&tag), "{tag} was told twice or before it was published");
+            assert!(open.remove(&tag), "{tag} was confirmed twice or before it was published");
             told.insert(tag, ack);
         }
     }
@@ -207,7 +208,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(256))]
 
-        /// Every publish is told exactly once, as an ack exactly if all its queues applied it, whatever the order.
+        /// For any order of outcomes, each publish is confirmed exactly once. It is acked if and only if all its queues
+        /// applied it.
         #[test]
         fn a_client_hears_of_every_publish_once_and_truly(
             publishes in vec(0usize..4, 1..40),

@@ -1,4 +1,4 @@
-//! One client connection: handshake, reading, dispatch to channels, heartbeats, and the end.
+//! One client connection: handshake, reading frames, dispatch to channels, heartbeats and closing.
 
 use std::{
     cell::{Cell, RefCell},
@@ -41,29 +41,30 @@ use crate::{
 /// How long a client may take to answer `connection.close`.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a client has to close its socket first, after `connection.close-ok`. Some report an error otherwise.
+/// How long the broker waits after `connection.close-ok` for the client to close the socket. Some clients report an
+/// error if the broker closes first.
 const HANG_UP_GRACE: Duration = Duration::from_millis(200);
 
-/// How long channels may go on with what the client had asked for when its connection ended. Publishes and settles
-/// need no time; a request that waits for the cluster holds up those behind it.
+/// How long channels may keep handling queued requests after their connection ends. Publishes and settles are
+/// immediate, but a request that waits for the cluster delays later requests.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What ends, other than by the client's word.
+/// Notifies a connection's reader that a channel has ended or that the connection must end.
 pub(super) enum Ending {
-    /// One channel; its state says how.
+    /// A channel has ended. Its shared state shows whether it is closing or closed.
     Channel,
-    /// A channel found an error of connection scope.
+    /// The connection must be closed with this error.
     Error(AmqpError),
-    /// The stream no longer takes bytes.
+    /// Writing to the socket failed.
     Broken,
 }
 
-/// Where a client is.
+/// The origin of a client connection.
 #[derive(Clone, Debug)]
 pub(super) enum Peer {
-    /// Its address, and the one that it connected to.
+    /// A network client, with its own address and the listener's address.
     Remote { from: String, to: String },
-    /// It is this node.
+    /// An in-process connection from this node.
     Here,
 }
 
@@ -76,7 +77,7 @@ impl fmt::Display for Peer {
     }
 }
 
-/// Serves one client until it goes.
+/// Serves one client until its connection ends.
 pub(super) async fn serve<P: Platform>(
     server: Rc<Server<P>>,
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
@@ -98,11 +99,11 @@ pub(super) async fn serve<P: Platform>(
         Ok(agreed) => agreed,
         Err(error) => {
             match &error {
-                // Whoever looks whether the port is open says nothing at all.
-                HandshakeError::Lost(_) => tracing::debug!("{peer}: no connection: {error}"),
-                // Said already, with the user's name.
+                // Port probes disconnect without sending anything, so log at debug level only.
+                HandshakeError::Lost(_) => tracing::debug!("{peer}: handshake failed: {error}"),
+                // The failed login has already been logged with the user name.
                 HandshakeError::Refused(error) if error.code == ReplyCode::AccessRefused => {}
-                _ => tracing::info!("{peer}: no connection: {error}"),
+                _ => tracing::info!("{peer}: handshake failed: {error}"),
             }
             if let HandshakeError::Refused(error) = error {
                 refuse(&platform, &mut incoming, &mut write_half, &error).await;
@@ -116,7 +117,7 @@ pub(super) async fn serve<P: Platform>(
     let broken = endings.clone();
     drop(platform.spawn("amqp-writer", async move {
         writer.await;
-        // Nobody listens if the connection ended first.
+        // The send fails only if the connection has already ended.
         let _ = broken.send(Ending::Broken);
     }));
     let blockade = Rc::new(Blockade::new(outgoing.clone(), agreed.blocked_notify));
@@ -137,13 +138,13 @@ pub(super) async fn serve<P: Platform>(
     connection.run(incoming, endings_in).await;
 }
 
-/// Whom the log speaks of: the user, where it is, and what it calls itself.
+/// Returns the client's label for log messages: user, address and connection name.
 fn label(agreed: &Agreed, peer: &Peer) -> Rc<str> {
     let name = agreed.client_name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
     format!("'{}' at {peer}{name}", agreed.user).into()
 }
 
-/// What whoever runs the node can see of a connection, and do with it.
+/// Builds the handle through which operators inspect and close a connection.
 fn client(
     agreed: &Agreed,
     peer: &Peer,
@@ -170,14 +171,14 @@ fn client(
     };
     let (blockade, endings) = (Rc::clone(blockade), endings.clone());
     let close = move |reason: &str| {
-        // Nobody listens if it is ending already.
+        // The send fails only if the connection is already ending.
         let _ = endings.send(Ending::Error(AmqpError::new(ReplyCode::ConnectionForced, reason)));
     };
     let blocked = Box::new(move || blockade.asks_to_hold_back());
     Rc::new(Client { about, since, blocked, channels: RefCell::default(), close: Box::new(close) })
 }
 
-/// Tells a client why it may not connect, and gives it time to read that.
+/// Sends `connection.close` for a failed handshake, and waits up to `CLOSE_TIMEOUT` for the reply.
 async fn refuse<P: Platform>(
     platform: &P,
     incoming: &mut Incoming<P, impl AsyncRead + Unpin>,
@@ -191,7 +192,7 @@ async fn refuse<P: Platform>(
             if handshake::send(output, close).await.is_ok() {
                 until_close_ok(incoming).await;
             }
-            // The client may be gone already, which is what we are waiting for.
+            // Ignore errors: the client may have disconnected already.
             let _ = output.shutdown().await;
         } => {}
         () = platform.sleep(CLOSE_TIMEOUT) => {}
@@ -221,12 +222,12 @@ async fn until_end<P: Platform>(incoming: &mut Incoming<P, impl AsyncRead + Unpi
 }
 
 struct Connection<P: Platform> {
-    /// Its number, within the session.
+    /// The connection's id, unique within the node's session.
     id: u64,
     server: Rc<Server<P>>,
     agreed: Agreed,
     peer: Peer,
-    /// What the log calls it.
+    /// Identifies the client in log messages.
     label: Rc<str>,
     client: Rc<Client>,
     outgoing: Outgoing,
@@ -234,38 +235,38 @@ struct Connection<P: Platform> {
     endings: mpsc::UnboundedSender<Ending>,
     channels: BTreeMap<u16, Slot>,
     intake: Intake,
-    /// See [`channel::Parts::tags`].
+    /// Confirm tags kept for a planted bug. See [`channel::ChannelContext::tags`].
     tags: Rc<RefCell<BTreeMap<u16, u64>>>,
 }
 
-/// The reader's side of a channel.
+/// The state that the connection's reader keeps for one channel.
 struct Slot {
-    /// The channel's number in the cluster.
+    /// The channel's id in the cluster.
     id: u64,
     state: Rc<Cell<channel::State>>,
     inbox: Rc<Inbox>,
     task: AbortHandle,
     assembly: Assembly,
-    /// The memory of the message that is being assembled.
+    /// The memory charge for the message that is being assembled.
     unfinished: Charge,
 }
 
 /// How a connection ends.
 enum End {
-    /// The client awaits `connection.close-ok`.
+    /// The client closed the connection and awaits `connection.close-ok`.
     ByClient,
-    /// The client is to be told.
+    /// The broker sends `connection.close` with this error.
     Error(AmqpError),
-    /// There is nobody to tell.
+    /// The socket failed or the client disappeared, so no close method is sent.
     Lost,
 }
 
-/// What the reader does after a frame.
+/// The next step of a connection's reader after it has dispatched a frame.
 enum Next {
     Read,
-    /// First wait for the end of a pause, if there is one, and until this channel's inbox has room.
+    /// Before reading again, wait for the pause (if any) to end and for space in this inbox.
     WaitFor(Option<Pause>, Rc<Inbox>),
-    /// The client has renewed the secret that it logged in with. A password does not expire, so nothing changes.
+    /// The client sent `connection.update-secret`. Passwords do not expire, so the broker only acknowledges it.
     SecretUpdated,
     /// The client has closed the connection.
     Closed,
@@ -289,7 +290,8 @@ impl<P: Platform> Connection<P> {
             self.end_exclusive().await;
         }
         self.server.cluster.clients().remove(self.id);
-        // Without an answer the client knows that it cannot count on its last acks.
+        // Send `close-ok` only if all settles were applied. Its absence warns the client that its last acks may be
+        // lost.
         if let End::ByClient = end
             && settled
         {
@@ -302,11 +304,11 @@ impl<P: Platform> Connection<P> {
             }
         }
         match &end {
-            // Whoever asked by HTTP has its answer.
+            // In-process connections serve HTTP requests, which report their own result.
             _ if matches!(self.peer, Peer::Here) => {}
             End::ByClient => tracing::info!("{}: closed its connection", self.label),
             End::Error(error) => tracing::info!("{}: connection closed: {error}", self.label),
-            End::Lost => tracing::info!("{}: went without closing its connection", self.label),
+            End::Lost => tracing::info!("{}: disconnected without closing its connection", self.label),
         }
         let mut answers = true;
         if let End::Error(error) = end {
@@ -318,11 +320,12 @@ impl<P: Platform> Connection<P> {
             };
         }
         self.outgoing.finish();
-        // It has vanished without a word, or hangs. A node that is to stop waits for its clients.
+        // The client is gone or hung. Do not wait any longer, because node shutdown waits for all connections.
         if !answers {
             return;
         }
-        // What the client still had to say must be read, or its machine may drop our last words unread.
+        // Drain the socket. Closing with unread input can reset the connection and make the client lose the broker's
+        // last frames.
         tokio::select! {
             biased;
             () = until_end(&mut incoming) => {}
@@ -377,7 +380,7 @@ impl<P: Platform> Connection<P> {
                     if let Some(end) = self.wait(pause, &inbox, endings).await {
                         return end;
                     }
-                    // The client was not silent: nobody listened.
+                    // The broker was not reading, so the pause must not count towards the heartbeat timeout.
                     heard.set(platform.now());
                 }
                 Err(error) => return End::Error(error),
@@ -441,7 +444,7 @@ impl<P: Platform> Connection<P> {
         match self.state(number) {
             None => match method {
                 AMQPClass::Channel(Open(_)) => self.open(number, &method).map(|()| Next::Read),
-                // A late answer to a close of ours that crossed the client's own.
+                // A late reply after both sides sent `channel.close` at the same time.
                 AMQPClass::Channel(CloseOk(_)) => Ok(Next::Read),
                 method => Err(not_open(number).caused_by(&method)),
             },
@@ -464,7 +467,8 @@ impl<P: Platform> Connection<P> {
         }
     }
 
-    /// Feeds a frame to the channel's assembly, and the request that it completes to the channel.
+    /// Feeds a frame to the channel's `Assembly`. If the frame completes a request, queues the request in the channel's
+    /// inbox.
     fn channel_content(
         &mut self,
         number: u16,
@@ -492,7 +496,7 @@ impl<P: Platform> Connection<P> {
         Ok(if may_read { Next::Read } else { Next::WaitFor(pause, Rc::clone(&slot.inbox)) })
     }
 
-    /// The state of a channel that is open or being closed.
+    /// Returns the state of an open or closing channel. A closed channel is removed and yields `None`.
     fn state(&mut self, number: u16) -> Option<channel::State> {
         let state = self.channels.get(&number)?.state.get();
         if state == channel::State::Closed {
@@ -504,7 +508,7 @@ impl<P: Platform> Connection<P> {
 
     fn open(&mut self, number: u16, method: &AMQPClass) -> Result<(), AmqpError> {
         let channel_max = self.agreed.channel_max;
-        // Their number counts and not their numbers, as in RabbitMQ.
+        // As in RabbitMQ, `channel_max` limits how many channels are open, not the highest channel number.
         self.channels.retain(|_, slot| slot.state.get() != channel::State::Closed);
         self.client.channels.borrow_mut().retain(|number, _| self.channels.contains_key(number));
         let opened = self.channels.len();
@@ -549,8 +553,8 @@ impl<P: Platform> Connection<P> {
         Ok(())
     }
 
-    /// Ends the queues that only this connection could use. Their names are free again once the client is told that the
-    /// connection is closed, unless that takes too long.
+    /// Deletes this connection's exclusive queues. Waits up to `DRAIN_TIMEOUT`, so that their names are free when the
+    /// client receives `connection.close-ok`.
     async fn end_exclusive(&self) {
         let cluster = &self.server.cluster;
         tokio::select! {
@@ -560,8 +564,8 @@ impl<P: Platform> Connection<P> {
         }
     }
 
-    /// Ends all channels once they have done what the client had asked for, or when that takes too long. Whether all
-    /// was done.
+    /// Lets all channels finish their queued requests, and aborts them after `DRAIN_TIMEOUT`. Returns whether all
+    /// requests completed.
     async fn end_channels(&mut self, endings: &mut mpsc::UnboundedReceiver<Ending>) -> bool {
         let forgets = self.server.cluster.platform().sabotaged(Sabotage::GoodbyeForgets);
         for slot in self.channels.values() {
@@ -578,7 +582,8 @@ impl<P: Platform> Connection<P> {
             }
             tokio::select! {
                 biased;
-                // Whatever else it was, the connection is ending already.
+                // Only an internal error means that work was lost. Other errors are ignored, since the connection is
+                // already ending.
                 ending = endings.recv() => {
                     settled &= !matches!(ending, Some(Ending::Error(error)) if error.code == ReplyCode::InternalError);
                 }
@@ -593,7 +598,7 @@ impl<P: Platform> Connection<P> {
     }
 }
 
-/// A method on channel 0.
+/// Handles a method on channel 0.
 fn connection_method(method: AMQPClass) -> Result<Next, AmqpError> {
     use connection::AMQPMethod::{Close, CloseOk, UpdateSecret};
     match method {
@@ -619,8 +624,9 @@ fn ended(ending: Option<Ending>) -> Option<End> {
     }
 }
 
-/// Ends when nothing was heard for two heartbeat intervals (AMQP 0-9-1, 4.2.7); never, if the interval is zero. The
-/// time in which the client is asked to hold back does not count: there are libraries that hold everything back then.
+/// Completes when nothing has been received for two heartbeat intervals (AMQP 0-9-1, 4.2.7). Never completes if the
+/// interval is zero. Time under `connection.blocked` does not count, because some libraries stop sending heartbeats
+/// while blocked.
 async fn silence<P: Platform>(platform: P, heard: Rc<Cell<Duration>>, heartbeat: Duration, blockade: Rc<Blockade>) {
     if heartbeat.is_zero() {
         return std::future::pending().await;

@@ -1,4 +1,4 @@
-//! `basic.consume`, `cancel`, `qos` and `get`, and the deliveries that come of them.
+//! Handles `basic.consume`, `cancel`, `qos` and `get`, and sends deliveries to the client.
 
 use amq_protocol::{
     protocol::{
@@ -26,50 +26,50 @@ use crate::{
     routing::{Named, QueueSpec, Refusal, Right},
 };
 
-/// How many deliveries of the message failed before, as RabbitMQ's quorum queues count: the client rejected it, or its
-/// channel ended under it. A nack is no failure, nor is a node that was lost.
+/// The header that counts failed deliveries, as in RabbitMQ's quorum queues. A reject counts, and so does closing the
+/// channel with the message unacked. A nack or the loss of a node does not count.
 const DELIVERY_COUNT_HEADER: &str = "x-delivery-count";
 
-/// How often the message was handed out before, for whatever reason it came back.
+/// The header that counts all earlier deliveries of the message, regardless of why it was requeued.
 const ACQUIRED_COUNT_HEADER: &str = "x-acquired-count";
 
-/// RabbitMQ's consumer priority. Arguments that a broker does not know change nothing.
+/// The consumer argument for RabbitMQ's consumer priority. Unknown consumer arguments are ignored.
 const PRIORITY_ARGUMENT: &str = "x-priority";
 
-/// Its consumer expects messages to stay in the queue once they are acked, so it is refused.
+/// The argument of stream consumers. They are refused, because they expect acked messages to stay in the queue.
 const STREAM_OFFSET_ARGUMENT: &str = "x-stream-offset";
 
-/// The queue that does not exist: who consumes from it gets the replies to what its channel publishes.
+/// The pseudo-queue for direct reply-to. Its consumer receives the replies to messages published on the same channel.
 pub(super) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 /// A consumer of the channel.
 pub(super) struct Consumer {
     pub(super) tag: String,
-    /// What the metadata calls its queue.
+    /// The queue's full name in the metadata.
     queue: String,
     pub(super) group: GroupId,
     acks: Acks,
     pub(super) prefetch: Option<u32>,
-    /// How many its queue lets it hold, where it set no limit itself: always some more than it has.
+    /// The prefetch limit used if the client set none. It is kept above the consumer's number of unacked deliveries.
     pub(super) window: u32,
     priority: i32,
-    /// It wants to be the only one.
+    /// Whether the consumer requested exclusive access to the queue.
     pub(super) exclusive: bool,
-    /// Deliveries that came before the client was told that it consumes; `None` once it was.
+    /// Deliveries buffered until `basic.consume-ok` is sent; `None` afterwards.
     early: Option<Vec<Delivery>>,
     pub(super) credit: Credit,
     pub(super) share: Share,
-    /// The client has cancelled it.
+    /// The client has cancelled this consumer, and the cancellation is in progress.
     pub(super) ending: bool,
 }
 
-/// How much of its prefetch a consumer has in the queue. After the cluster took its messages back, the client still
-/// counts those that it has not settled: together with new ones they must not exceed what it asked for.
+/// How much of a consumer's prefetch limit its queue may use. The client still counts revoked deliveries until it
+/// settles them, so revoked and new deliveries together must stay within the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Credit {
     Full,
     Reduced(u32),
-    /// None is left: it is not attached.
+    /// No credit is left, so the consumer is not attached to its queue.
     Withheld,
 }
 
@@ -87,7 +87,8 @@ impl Consumer {
 }
 
 impl<P: Platform> Channel<P> {
-    /// `global` is RabbitMQ's: one limit over all consumers of the channel, beside that of each.
+    /// Handles `basic.qos`. As in RabbitMQ, `global` sets a limit shared by all consumers of the channel, in addition
+    /// to their own limits.
     pub(super) fn qos(&mut self, qos: &basic::Qos) {
         if qos.global {
             self.prefetch_shared = qos.prefetch_count;
@@ -192,7 +193,7 @@ impl<P: Platform> Channel<P> {
             consumer.ending = true;
             (*id, consumer.group)
         }) {
-            // A deleted queue has no consumers any more: that is what the client wants.
+            // Ignore `QueueGone`: deleting the queue has cancelled the consumer too.
             let _ = self.outcome(group, Operation::Cancel { channel: self.parts.id, consumer: id }).await;
             self.consumers.remove(&id);
             self.replies.take_if(|(_, consumer)| *consumer == id);
@@ -219,14 +220,15 @@ impl<P: Platform> Channel<P> {
         }
         let (delivery, ready) = loop {
             match self.outcome(queue.group, Operation::Get { channel: self.parts.id, acks: held }).await {
-                // Who rejects a message and looks at once where it went finds it there, as on RabbitMQ.
+                // Retry after dead-lettering. As on RabbitMQ, a client that rejects a message can get it from the
+                // dead-letter queue at once.
                 Ok(Outcome::Got { delivery: None, .. }) if self.letters_arrived().await => {}
                 Ok(Outcome::Got { delivery, ready }) => break (delivery, ready),
                 Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
                     return Box::pin(self.get(get)).await;
                 }
                 Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
-                // The answer was lost while this node caught up, and no message is held for it: ask again.
+                // The outcome was lost while this node caught up, and no message is held for this get. Retry.
                 Ok(_) if acks == Acks::Manual => {}
                 Ok(_) => {
                     let text = format!(
@@ -260,11 +262,11 @@ impl<P: Platform> Channel<P> {
         let mistaken =
             self.cluster().platform().sabotaged(Sabotage::RepeatByNumber) && self.unacked.holds_any(delivery.number);
         if parked || mistaken || self.unacked.holds(group, delivery.number) {
-            // The cluster repeats what this channel holds after its node was out of touch. The client has it.
+            // A duplicate: the cluster repeats unacked deliveries after this node loses contact.
             return;
         }
         let Some(consumer) = self.consumers.get_mut(&id) else {
-            // Its consumer is gone.
+            // The consumer no longer exists, so requeue the message.
             let messages = vec![delivery.number];
             let operation = Operation::Settle { channel: self.parts.id, messages, settle: Settle::Release };
             self.cluster().submit(group, operation);
@@ -299,7 +301,8 @@ impl<P: Platform> Channel<P> {
         self.widen(id);
     }
 
-    /// Lets a consumer without a limit of its own hold some more than it has.
+    /// Adjusts the window of a consumer without a prefetch limit, to keep it somewhat above the number of unacked
+    /// deliveries.
     fn widen(&mut self, id: u64) {
         let Some(consumer) = self.consumers.get_mut(&id) else { return };
         let held = self.unacked.consumed_by(id);
@@ -313,7 +316,7 @@ impl<P: Platform> Channel<P> {
         self.cluster().submit(group, Operation::Limit { channel: self.parts.id, consumer: id, prefetch });
     }
 
-    /// The cluster took back what the channel held of this queue, and its consumers: those start again.
+    /// Reattaches the channel's consumers after the cluster revoked them and their deliveries from this queue.
     pub(super) fn on_revoked(&mut self, group: GroupId) {
         if self.cluster().platform().sabotaged(Sabotage::RevokeUnheard) {
             return;
@@ -330,8 +333,8 @@ impl<P: Platform> Channel<P> {
             if let Some(early) = &mut consumer.early {
                 early.clear();
             } else if !consumer.ending {
-                // What was submitted for the old number may be applied after this, with credit that is no longer there.
-                // Under a new number it adds nothing to the consumer's.
+                // Use a new consumer id. Operations submitted for the old id may still be applied, and must not grant
+                // this consumer stale credit.
                 self.cluster().submit(group, Operation::Cancel { channel: self.parts.id, consumer: id });
                 let renewed = self.parts.server.next_consumer();
                 self.unacked.renumber(id, renewed);
@@ -346,7 +349,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// The client has settled something: consumers whose messages were taken back may take more now.
+    /// Restores credit to consumers with revoked deliveries. Called after the client settles deliveries.
     pub(super) fn restore_credits(&mut self) {
         for (id, consumer) in &mut self.consumers {
             if consumer.credit != Credit::Full && !consumer.ending {
@@ -368,10 +371,10 @@ impl<P: Platform> Channel<P> {
         self.share_room();
     }
 
-    /// Makes the queue that replies to `amq.rabbitmq.reply-to` come to; its name.
+    /// Creates the channel's private queue for direct reply-to, and returns its name.
     ///
     /// # Errors
-    /// 406 if the consumer wants to acknowledge replies, or the channel has one already; in RabbitMQ's words.
+    /// 406 with RabbitMQ's text if the consumer uses manual acks, or if the channel already has a reply consumer.
     fn begin_replies(&self, no_ack: bool) -> Result<String, AmqpError> {
         let refused = |text: &str| Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
         if !no_ack {
@@ -386,7 +389,7 @@ impl<P: Platform> Channel<P> {
         Ok(name)
     }
 
-    /// The prefetch for a consumer started now; `None` is unlimited.
+    /// Returns the prefetch limit for a new consumer; `None` is unlimited.
     fn wanted_prefetch(&self) -> Option<u32> {
         let platform = self.cluster().platform();
         let wanted = (self.prefetch > 0).then_some(u32::from(self.prefetch))?;
@@ -394,7 +397,7 @@ impl<P: Platform> Channel<P> {
         (!platform.sabotaged(Sabotage::PrefetchIgnored)).then_some(wanted)
     }
 
-    /// The client's tag for a new consumer, or one made up for it.
+    /// Returns the consumer tag that the client chose, or generates a tag if it is empty. Fails if the tag is in use.
     fn consumer_tag(&self, wanted: &str) -> Result<String, AmqpError> {
         if wanted.is_empty() {
             let platform = self.cluster().platform();
@@ -413,7 +416,7 @@ impl<P: Platform> Channel<P> {
             Acks::Automatic => self.unacked.next_tag(),
         };
         let (message, channel, count) = (delivery.number.0, self.parts.id, delivery.delivery_count);
-        // Nothing else is observed of a queue without a log.
+        // Skip transient queues: they have no log, and none of their other events are observed.
         if !group.is_transient() {
             self.cluster().platform().observe(Observation::Delivered { group, message, channel, count, tag });
         }
@@ -444,8 +447,8 @@ impl<P: Platform> Channel<P> {
     }
 }
 
-/// A consumer that does not ack is acked for by its node, once a message is on its way to it: what was given to a node
-/// that died would be lost otherwise.
+/// Builds the operation that attaches a consumer to its queue. The queue always sees manual acks. For an auto-ack
+/// consumer, the node acks after sending each message, so that messages assigned to a crashed node are not lost.
 pub(super) fn attachment(channel: u64, id: u64, consumer: &Consumer, prefetch: Option<u32>) -> Operation {
     let &Consumer { priority, exclusive, window, .. } = consumer;
     let prefetch = prefetch.or(Some(window));
@@ -457,7 +460,7 @@ pub(super) fn attachment(channel: u64, id: u64, consumer: &Consumer, prefetch: O
     }
 }
 
-/// Attaches a consumer again with the credit that its client has left.
+/// Reattaches a consumer with its prefetch limit minus its unsettled revoked deliveries.
 fn restore_credit<P: Platform>(
     cluster: &Cluster<P>,
     channel: u64,
@@ -477,14 +480,15 @@ fn restore_credit<P: Platform>(
         return;
     }
     if let Credit::Reduced(_) = consumer.credit {
-        // A consumer's prefetch is set when it is attached; what it holds counts against the new one.
+        // The prefetch limit is set on attach, so cancel first. Deliveries that the consumer holds count against the
+        // new limit.
         cluster.submit(consumer.group, Operation::Cancel { channel, consumer: id });
     }
     (consumer.credit, consumer.share) = (credit, Share::Full);
     cluster.submit(consumer.group, attachment(channel, id, consumer, least(left, shared)));
 }
 
-/// The smaller of a consumer's own limit and the channel's, where 0 is none.
+/// Returns the smaller of a consumer's prefetch limit and the channel's shared limit. A `shared` of 0 is unlimited.
 pub(super) fn least(prefetch: Option<u32>, shared: u16) -> Option<u32> {
     prefetch.into_iter().chain((shared > 0).then_some(u32::from(shared))).min()
 }
@@ -493,15 +497,15 @@ fn acks(no_ack: bool) -> Acks {
     if no_ack { Acks::Automatic } else { Acks::Manual }
 }
 
-/// The publisher's properties, with the counts of earlier deliveries if there were any. `bare` is a planted bug: then
-/// with nothing else.
+/// Returns the published properties, with delivery count headers added on a redelivery. `bare` enables a planted bug
+/// that drops all other properties from redeliveries.
 fn properties_of(delivery: &Delivery, bare: bool) -> Bytes {
     let properties = &delivery.message.properties;
     if delivery.delivery_count == 0 {
         return properties.clone();
     }
     let Ok(parsed) = codec::decode_properties(properties) else {
-        // Checked when the message was published; if it cannot be read now, it goes out as it came in.
+        // The properties were validated on publish. If parsing fails anyway, send them unchanged.
         return properties.clone();
     };
     let parsed = if bare { BasicProperties::default() } else { parsed };
@@ -511,7 +515,7 @@ fn properties_of(delivery: &Delivery, bare: bool) -> Bytes {
     codec::encode_properties(&parsed.with_headers(headers))
 }
 
-/// Names that reached a queue came in as short strings.
+/// Converts a name to a short string. Stored names always fit, because they arrived as short strings.
 fn short(name: &str) -> ShortString {
     ShortString::try_new(name).unwrap_or_default()
 }

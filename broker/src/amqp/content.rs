@@ -1,4 +1,4 @@
-//! Puts a message together again: `basic.publish`, content header, body frames (AMQP 0-9-1, 2.3.5).
+//! Reassembles a message from `basic.publish`, a content header and body frames (AMQP 0-9-1, 2.3.5).
 
 use amq_protocol::{
     protocol::{
@@ -16,10 +16,10 @@ use super::{
 };
 use crate::budget::Charge;
 
-/// An upper bound on the names in a method: three short strings.
+/// An upper bound on the bytes of names in a method: three short strings.
 const NAMES_BYTES: usize = 3 * 256;
 
-/// The memory of a parsed table with at least one entry: a node of a B-tree.
+/// The minimum memory of a non-empty parsed table: one B-tree node.
 const TABLE_BYTES: usize = 11 * ENTRY_BYTES;
 const ENTRY_BYTES: usize = size_of::<ShortString>() + size_of::<AMQPValue>();
 
@@ -29,11 +29,11 @@ pub(super) enum Request {
     /// A method, and its charge against a memory limit.
     Method(AMQPClass, Option<Charge>),
     Publish(Publish, Content),
-    /// A publish whose body, of `size` bytes, is larger than the broker takes. Its frames are discarded.
+    /// A publish whose body of `size` bytes exceeds the maximum message size. Its frames are discarded.
     TooLarge {
         size: u64,
     },
-    /// The connection ends; there is nothing after this.
+    /// The connection is ending. This is the channel's last request.
     ConnectionEnds,
 }
 
@@ -54,7 +54,7 @@ impl Content {
 }
 
 impl Request {
-    /// About how many bytes of memory it takes.
+    /// Estimates the request's memory use, in bytes.
     pub(super) fn weight(&self) -> usize {
         use basic::AMQPMethod::{Ack, Nack, Reject};
         size_of::<Self>()
@@ -104,7 +104,7 @@ fn value_bytes(value: &AMQPValue) -> usize {
         }
 }
 
-/// Where a channel is between the frames of a message.
+/// The state of message reassembly on one channel.
 #[derive(Debug, Default)]
 pub(super) enum Assembly {
     #[default]
@@ -121,7 +121,7 @@ pub(super) enum Assembly {
 }
 
 impl Assembly {
-    /// Bytes received of the unfinished message.
+    /// Returns the number of bytes received for the incomplete message.
     pub(super) fn received(&self) -> usize {
         match self {
             Self::Body { header, body, .. } => header.properties.len() + body.len(),
@@ -129,8 +129,10 @@ impl Assembly {
         }
     }
 
+    /// Accepts a method frame. Returns a request, except for `basic.publish`, which awaits its content.
+    ///
     /// # Errors
-    /// 505 inside a message.
+    /// 505 if a message is incomplete.
     pub(super) fn method(&mut self, method: AMQPClass) -> Result<Option<Request>, AmqpError> {
         if !matches!(self, Self::Idle) {
             return Err(unexpected("a method frame", "the rest of a message"));
@@ -142,10 +144,10 @@ impl Assembly {
         Ok(Some(Request::Method(method, None)))
     }
 
-    /// `size_max` in bytes of body.
+    /// Accepts a content header. `size_max` is the maximum body size in bytes.
     ///
     /// # Errors
-    /// 505 unless a publish came just before; 505 for content of another class.
+    /// 505 if the previous frame was not `basic.publish`, or if the class is not `basic`.
     pub(super) fn header(&mut self, mut header: ContentHeader, size_max: u64) -> Result<Option<Request>, AmqpError> {
         let publish = match std::mem::take(self) {
             Self::Header(publish) => publish,
@@ -159,13 +161,15 @@ impl Assembly {
             *self = Self::Discarding { remaining: header.body_size };
             return Ok(Some(Request::TooLarge { size: header.body_size }));
         }
-        // A copy, so that the message does not keep a whole read buffer alive.
+        // Copy the properties, so that the message does not keep a whole read buffer alive.
         header.properties = Bytes::copy_from_slice(&header.properties);
         Ok(self.complete_or_wait(publish, header, Vec::new()))
     }
 
+    /// Accepts a body frame. Returns the publish once its body is complete.
+    ///
     /// # Errors
-    /// 505 unless a body is due, or if more of it comes than its header announced.
+    /// 505 if no body is expected, or if the body exceeds the size in its header.
     pub(super) fn body(&mut self, part: &[u8]) -> Result<Option<Request>, AmqpError> {
         let size = part.len() as u64;
         match std::mem::take(self) {
@@ -173,7 +177,7 @@ impl Assembly {
                 if body.len() as u64 + size > header.body_size {
                     return Err(unexpected("more body than announced", "a method frame"));
                 }
-                // The announced size costs nothing until its bytes arrive, and no capacity is left over at the end.
+                // Grow the buffer only as bytes arrive, and never beyond the announced size.
                 let needed = body.len() + part.len();
                 if needed > body.capacity() {
                     body.reserve_exact(needed.max(2 * body.len()).min(header.body_size as usize) - body.len());

@@ -1,13 +1,13 @@
-//! Takes messages that queues have given up to where their declarations send them.
+//! Forwards dead letters from their queue to its dead-letter exchange.
 //!
-//! The leader of a queue does it, or the node that a transient one lives on. A message leaves its queue only once all
-//! that it is routed to have it: whoever leads next sends again what was under way, so it may come twice, never not at
-//! all. One that is routed nowhere is gone, unless its queue asks for the strategy `at-least-once` by name, or it
-//! was given up by the default delivery limit, which nobody asked for.
+//! The queue's leader forwards them, or the home node for a transient queue. A dead letter leaves its queue only after
+//! all targets have stored it. A new leader resends those in flight, so they can be duplicated but not lost. An
+//! unroutable dead letter is dropped, unless its queue explicitly sets the `at-least-once` strategy or it exceeded the
+//! default delivery limit, which the user did not choose.
 //!
-//! A letter is on disk twice until its old place is given back, and for good if it goes to several queues. While a disk
-//! is nearly full, letters cannot simply wait as publishers do: consumers could never make room. So they go slowly, and
-//! only to queues that have little waiting.
+//! A dead letter takes twice the disk space until the original is reclaimed, and keeps taking more if it has several
+//! targets. When a disk is nearly full, forwarding cannot block as publishers do, because consumers could then never
+//! free space. Instead it is throttled and restricted to short target queues.
 
 mod progress;
 
@@ -34,10 +34,10 @@ use crate::{
     routing::{Named, Value, full_name, split},
 };
 
-/// How long a round waits for answers. Later ones count as well, but other letters go ahead meanwhile.
+/// How long a forwarding round waits for outcomes before the next round starts. Late outcomes are still processed.
 const ROUND_PATIENCE: Duration = Duration::from_millis(250);
 
-/// Runs as long as the node does.
+/// Spawns a forwarding task for each queue that has dead letters. Runs until the node stops.
 pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
     let busy: Rc<RefCell<BTreeSet<GroupId>>> = Rc::default();
     loop {
@@ -55,7 +55,7 @@ pub(super) async fn run<P: Platform>(cluster: Cluster<P>) {
     }
 }
 
-/// Forwards what the queue has given up until nothing is left, or another node has to do it.
+/// Forwards a queue's dead letters until none are left or another node becomes responsible for them.
 async fn empty<P: Platform>(cluster: &Cluster<P>, group: GroupId) {
     let (channel, mut events) = cluster.open_channel();
     let mut forwarder = Forwarder {
@@ -105,15 +105,16 @@ struct Forwarder<'a, P: Platform> {
     group: GroupId,
     channel: u64,
     progress: Progress,
-    /// Publishes to queues that, when they were sent, made a dead letter of their own of what they refuse.
+    /// Pending publishes whose target, at the time of sending, was configured to dead-letter the messages that it
+    /// refuses.
     passing_on: BTreeSet<(GroupId, u64)>,
-    /// The log has said that letters wait for a route.
+    /// Whether the warning about unroutable dead letters has been logged.
     warned: bool,
 }
 
 impl<P: Platform> Forwarder<'_, P> {
-    /// Sends as many letters of the round as memory and disks allow, and one at least. Returns the bytes they will
-    /// write.
+    /// Sends as many of the round's dead letters as memory and disk space allow, and at least one. Returns the number
+    /// of bytes that they will write to disk.
     async fn send(&mut self, round: BTreeSet<MessageNumber>) -> u64 {
         let (cluster, channel) = (self.cluster, self.channel);
         let found = cluster.with_dead_letters(self.group, |name, to, queue| {
@@ -129,10 +130,10 @@ impl<P: Platform> Forwarder<'_, P> {
             (name.to_owned(), to.clone(), letters, bytes)
         });
         let (name, to, mut letters, bytes) = found.expect("nothing was awaited since the round began");
-        // Many queues may be reading their letters at once.
+        // Charge the memory before reading, because many queues may load dead letters at the same time.
         let _letters = cluster.backlog().charge(bytes as usize);
         cluster.read_letters(&mut letters).await;
-        // What the exchange is bound to is only known behind it.
+        // Catch up with the metadata, so that routing uses the current bindings.
         if !cluster.platform().sabotaged(Sabotage::LettersRoutedEarly) {
             cluster.catch_up().await;
         }
@@ -143,14 +144,17 @@ impl<P: Platform> Forwarder<'_, P> {
         for letter in &letters {
             let forwarded = if to.waited { due(letter, &to) } else { forward(letter, queue, &to, seconds) };
             let Some(forwarded) = forwarded else { continue };
-            // They could be read when the message was published.
+            // The properties were validated on publish.
             let properties = codec::decode_properties(&forwarded.message.properties).unwrap_or_default();
             let (delay, priority) = (asked(&properties), properties.priority().unwrap_or(0));
             let targets = targets(cluster, vhost, &forwarded, &properties).await;
             if targets.is_none() && self.waits_for_routes(letter.reason) {
                 self.progress.keep_unrouted(letter.number, cluster.platform().now());
                 if !std::mem::replace(&mut self.warned, true) {
-                    tracing::warn!("dead letters of queue {} have no route: they wait for one", Named(&name));
+                    tracing::warn!(
+                        "dead letters of queue {} have no route: they are kept until a binding matches",
+                        Named(&name)
+                    );
                 }
             }
             let targets = targets.unwrap_or_default();
@@ -212,14 +216,15 @@ impl<P: Platform> Forwarder<'_, P> {
     }
 }
 
-/// Whether the queue keeps what it refuses, as a dead letter of its own.
+/// Returns whether the queue dead-letters the messages that it refuses when full.
 fn passes_on<P: Platform>(cluster: &Cluster<P>, group: GroupId) -> bool {
     cluster
         .rules(group)
         .is_some_and(|rules| rules.overflow == Overflow::RejectToDeadLetters && rules.dead_letters.is_some())
 }
 
-/// The queues that a dead letter goes to, but for those that it would only circle through; `None`: it has no route.
+/// Returns the target queues of a dead letter, excluding those that would form a cycle. Returns `None` if the message
+/// is unroutable.
 async fn targets<P: Platform>(
     cluster: &Cluster<P>,
     vhost: &str,
@@ -231,14 +236,14 @@ async fn targets<P: Platform>(
         let mut lacking = BTreeSet::new();
         {
             let (meta, headers) = (cluster.meta(), || arguments::headers(properties));
-            // The default exchange takes names of queues.
+            // On the default exchange, routing keys are queue names.
             let named = |key: &String| if exchange.is_empty() { full_name(vhost, key) } else { key.clone() };
             let keys: Vec<String> = forwarded.routing_keys.iter().map(named).collect();
             let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
             let queues = meta.route_noting(&exchange, &keys, headers, &mut lacking);
             if lacking.is_empty() {
                 let found = queues.into_iter().flatten().map(|(name, queue)| (name, queue.group));
-                // Queues that the broker named for one client are in no metadata until they are bound.
+                // Server-named exclusive queues are not in the metadata until they are bound.
                 let private = keys.iter().filter(|_| exchange.is_empty());
                 let private = private.filter_map(|key| Some((*key, cluster.private_group(key).flatten()?)));
                 let groups: BTreeMap<&str, GroupId> =

@@ -1,4 +1,4 @@
-//! The queue class: declare, delete, bind, unbind, purge.
+//! Handles the methods of the AMQP queue class: declare, delete, bind, unbind and purge.
 
 use std::time::Duration;
 
@@ -22,11 +22,11 @@ use crate::{
     },
 };
 
-/// How long an unconditional `queue.delete` waits for the queue's own log: one that has lost its majority must still
-/// be deletable.
+/// How long an unconditional `queue.delete` waits for the queue's Raft group. A queue that has lost its majority must
+/// still be deletable.
 const DELETE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Messages ready and consumers attached.
+/// A queue's numbers of ready messages and attached consumers.
 struct Counts {
     ready: u64,
     consumers: u64,
@@ -72,14 +72,15 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Messages are read from the exchange and written to the queue.
+    /// Checks the permissions for a binding: write on the queue, and read on the exchange and topic.
     async fn permit_binding_of(&mut self, queue: &str, exchange: &str, key: &str) -> Result<(), AmqpError> {
         self.permit_queue(Right::Write, queue).await?;
         self.permit(Right::Read, Kind::Exchange, exchange).await?;
         self.permit_topic(Right::Read, exchange, key).await
     }
 
-    /// With both names empty, the key is the name of the queue declared last (AMQP 0-9-1, queue.bind).
+    /// Returns the binding's routing key. If both queue name and key are empty, the key is the name of the last
+    /// declared queue (AMQP 0-9-1, queue.bind).
     fn routing_key(&self, queue: &str, routing_key: &str) -> Result<String, AmqpError> {
         if !queue.is_empty() || !routing_key.is_empty() {
             return Ok(routing_key.to_owned());
@@ -103,7 +104,7 @@ impl<P: Platform> Channel<P> {
                 Err(QueueGone) => return Err(Refusal::no_queue(&name).into()),
             }
         } else {
-            // Names that begin so are the broker's to give (AMQP 0-9-1, queue.declare).
+            // The prefix `amq.` is reserved for server-generated names (AMQP 0-9-1, queue.declare).
             if wanted.starts_with("amq.") && self.find_queue(&self.full_name(wanted)).await?.is_none() {
                 let text = format!("queue name '{wanted}' contains reserved prefix 'amq.*'");
                 return Err(AmqpError::new(ReplyCode::AccessRefused, text));
@@ -140,7 +141,8 @@ impl<P: Platform> Channel<P> {
         Ok(())
     }
 
-    /// Whoever is to reply may ask whether anybody still waits for it.
+    /// Returns the counts of a direct reply-to queue. An RPC server declares the queue to check that the requester is
+    /// still connected.
     async fn count_replies(&mut self, name: &FullName) -> Result<Counts, AmqpError> {
         if name.name() == REPLY_TO {
             return Ok(Counts { ready: 0, consumers: 0 });
@@ -154,13 +156,15 @@ impl<P: Platform> Channel<P> {
         Err(Refusal::no_queue(name).into())
     }
 
-    /// Makes the queue exist. A new one is not waited for: what is published meanwhile waits for its first leader.
+    /// Creates the queue if it does not exist, and returns its counts. Does not wait for a new queue to elect a leader;
+    /// publishes are buffered until then.
     async fn ensure_queue(&mut self, name: &FullName, spec: QueueSpec) -> Result<Counts, AmqpError> {
         loop {
             let Some(group) = self.find_equivalent(name, &spec).await? else {
                 let is_new = self.create_queue(name, &spec).await?;
                 if self.is_vhost_deleted() {
-                    // A queue that outlived its virtual host would pass for a legacy key of "/".
+                    // Undo the declaration. A queue that outlived its virtual host would be mistaken for a legacy name
+                    // in "/".
                     if let Some(QueueRecord { group, .. }) = self.local_queue(name) {
                         self.change_meta(MetaOperation::DeleteQueue { name: name.to_string(), group }).await?;
                     }
@@ -176,21 +180,22 @@ impl<P: Platform> Channel<P> {
             }
             match self.counts(group).await {
                 Ok(counts) => return Ok(counts),
-                // Deleted by now, perhaps by a node that did not come to say so: then it is to be made anew.
+                // The queue was deleted, possibly by a node that failed before updating the metadata. Remove the record
+                // and declare the queue again.
                 Err(QueueGone) => self.forget_queue(name, group).await?,
             }
         }
     }
 
-    /// The queue of that name, if there is one. One that this node knows and that is as declared needs no change, and
-    /// so no leader of the metadata.
+    /// Returns the existing queue with this name after checking that it matches `spec`. A match in the local metadata
+    /// needs no metadata leader.
     ///
     /// # Errors
-    /// 405 if it is another connection's, or exclusive and not asked to be; 406 if it is another one in other respects.
+    /// 405 if the queue belongs to another connection or its `exclusive` flag differs; 406 if other properties differ.
     async fn find_equivalent(&mut self, name: &FullName, spec: &QueueSpec) -> Result<Option<GroupId>, AmqpError> {
         let Some(queue) = self.local_queue(name) else { return Ok(None) };
         if self.compare(name, spec, &queue).is_err() {
-            // It may have been deleted and declared anew elsewhere.
+            // The local record may be stale: the queue may have been deleted and redeclared through another node.
             self.change_meta(MetaOperation::Barrier).await?;
             self.ask_its_node(name).await?;
             let Some(queue) = self.local_queue(name) else { return Ok(None) };
@@ -200,8 +205,8 @@ impl<P: Platform> Channel<P> {
         Ok(Some(queue.group))
     }
 
-    /// Has a queue that lives on another node forgotten if that node, or its end, says that it is gone. Whoever asks
-    /// is most likely the client that had declared it there, and nobody else may know of that node's end yet.
+    /// Probes a transient queue on another node, and removes its record if the queue or that node is gone. The caller
+    /// is probably the queue's owner reconnecting, possibly before the cluster has detected the node's failure.
     async fn ask_its_node(&mut self, name: &FullName) -> Result<(), AmqpError> {
         let this_node = self.cluster().session().node;
         match self.local_queue(name) {
@@ -223,7 +228,7 @@ impl<P: Platform> Channel<P> {
         Ok(spec.equivalent(name, &queue.spec)?)
     }
 
-    /// Whether the queue is new: somebody else may have been faster.
+    /// Creates the queue. Returns false if a concurrent declaration created it first.
     async fn create_queue(&mut self, name: &FullName, spec: &QueueSpec) -> Result<bool, AmqpError> {
         let cluster = self.cluster().clone();
         if !spec.is_replicated() {
@@ -245,12 +250,12 @@ impl<P: Platform> Channel<P> {
     async fn delete_queue(&mut self, delete: &queue::Delete) -> Result<(), AmqpError> {
         self.permit_queue(Right::Configure, delete.queue.as_str()).await?;
         let name = self.queue_name(delete.queue.as_str())?;
-        // An earlier queue of that name would be gone already, and its successor would stay. Asking again afterwards
-        // would not do: a delete whose answer was lost would take two queues.
+        // Catch up first. With stale metadata, the delete would target an earlier queue of this name and leave the
+        // current one. Retrying afterwards is unsafe: a delete whose outcome was lost would remove two queues.
         if self.local_queue(&name).is_some_and(|queue| !queue.group.is_transient()) {
             self.change_meta(MetaOperation::Barrier).await?;
         }
-        // Deleting what does not exist is fine, as in RabbitMQ.
+        // As in RabbitMQ, deleting a queue that does not exist succeeds.
         let message_count = match self.find_queue(&name).await? {
             Some(queue) => {
                 self.check_access(&name, &queue)?;
@@ -265,9 +270,9 @@ impl<P: Platform> Channel<P> {
         Ok(())
     }
 
-    /// Deletes the queue if the client's conditions allow it; yields how many messages went with it. The queue's own
-    /// log decides: whatever was published before counts, and what comes later is refused. What it had given up
-    /// before still goes where dead letters go.
+    /// Deletes the queue if `if_empty` and `if_unused` allow it, and returns the number of deleted messages. The delete
+    /// is ordered in the queue's log: earlier publishes count, and later ones are refused. Pending dead letters are
+    /// still forwarded.
     async fn delete_group(
         &mut self,
         name: &FullName,
@@ -282,14 +287,15 @@ impl<P: Platform> Channel<P> {
             Some(Outcome::InUse) => return refused("in use"),
             Some(Outcome::NotEmpty) => return refused("not empty"),
             Some(Outcome::Deleted { ready }) => ready,
-            // Nobody can count them.
+            // The queue did not respond, so its message count is unknown.
             _ => 0,
         };
         self.forget_queue(name, group).await?;
         Ok(ready)
     }
 
-    /// What the queue's log says to its deletion; `None` if it has nothing to say, or not in time.
+    /// Submits the delete to the queue's log and returns the outcome. Returns `None` if the queue is already gone or an
+    /// unconditional delete times out.
     async fn end_queue(&mut self, group: GroupId, delete: &queue::Delete) -> Option<Outcome> {
         let (if_empty, if_unused) = (delete.if_empty, delete.if_unused);
         if self.cluster().platform().sabotaged(Sabotage::DeleteDecidedEarly) {
@@ -305,7 +311,7 @@ impl<P: Platform> Channel<P> {
             loop {
                 let operation = Operation::Delete { channel: self.parts.id, if_empty, if_unused };
                 match self.outcome(group, operation).await {
-                    // The answer was lost while this node caught up: ask again.
+                    // The outcome was lost while this node caught up. Retry.
                     Ok(Outcome::Missed) => {}
                     Ok(outcome) => return Some(outcome),
                     Err(QueueGone) => return None,
@@ -322,8 +328,8 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Takes a queue that has ended out of the metadata, once what it had given up has arrived elsewhere, or cannot in
-    /// time. Whoever ended it may not have come to do so.
+    /// Removes a deleted queue from the metadata, after waiting up to `DELETE_TIMEOUT` for its dead letters to be
+    /// forwarded. Also used when the deleting node failed before this step.
     async fn forget_queue(&mut self, name: &FullName, group: GroupId) -> Result<(), AmqpError> {
         let (cluster, patience) = (self.cluster().clone(), self.cluster().platform().sleep(DELETE_PATIENCE));
         let sent = async move {
@@ -347,7 +353,7 @@ impl<P: Platform> Channel<P> {
         let (name, queue) = self.existing_queue(purge.queue.as_str()).await?;
         let message_count = match self.outcome(queue.group, Operation::Purge { channel: self.parts.id }).await {
             Ok(Outcome::Purged { count }) => saturated(count),
-            // It was done; how many there were is not known here.
+            // The purge was applied, but this node does not know the message count.
             Ok(_) => 0,
             Err(QueueGone) if self.has_successor(&name, queue.group).await? => {
                 return Box::pin(self.purge(purge)).await;
@@ -370,10 +376,10 @@ impl<P: Platform> Channel<P> {
     }
 }
 
-/// What a declaration asks of the queue.
+/// Converts a `queue.declare` into a validated `QueueSpec`.
 ///
 /// # Errors
-/// 406 for whatever a queue cannot be here, in RabbitMQ's words.
+/// 406 with RabbitMQ's text for invalid or unsupported flags and arguments.
 fn queue_spec(name: &str, declare: &queue::Declare) -> Result<QueueSpec, AmqpError> {
     let arguments = arguments(&declare.arguments);
     let queue::Declare { durable, exclusive, auto_delete, .. } = *declare;
@@ -381,7 +387,7 @@ fn queue_spec(name: &str, declare: &queue::Declare) -> Result<QueueSpec, AmqpErr
     spec.check(name)?;
     Ok(spec)
 }
-/// Counts on the wire have 32 bits.
+/// Clamps a count to the 32 bits that AMQP allows.
 fn saturated(count: u64) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
@@ -413,7 +419,10 @@ mod tests {
             assert_eq!((spec.is_replicated(), spec.group_size()), (true, Some(5)));
         }
         let exclusive = queue::Declare { exclusive: true, ..declare(&[]) };
-        assert!(!queue_spec("q", &exclusive).expect("known").is_replicated(), "it goes with its connection");
+        assert!(
+            !queue_spec("q", &exclusive).expect("known").is_replicated(),
+            "an exclusive queue is deleted with its connection"
+        );
     }
 
     #[test]
@@ -427,7 +436,7 @@ mod tests {
         assert_eq!(code(&declare(&[("x-max-age", AMQPValue::LongString("1D".into()))])), Some(406));
         let kept_by_an_exchange = declare(&[("x-delayed-exchange", AMQPValue::LongString("x".into()))]);
         assert_eq!(code(&kept_by_an_exchange), Some(406));
-        assert_eq!(code(&declare(&[("x-max-retries", AMQPValue::LongInt(3))])), None, "the application's own");
+        assert_eq!(code(&declare(&[("x-max-retries", AMQPValue::LongInt(3))])), None, "unknown arguments are allowed");
         assert_eq!(code(&declare(&[("owner", AMQPValue::LongString("billing".into()))])), None);
     }
 }

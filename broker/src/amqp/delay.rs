@@ -1,5 +1,5 @@
-//! Messages that are to come later: what an exchange of type `x-delayed-message` keeps, and what it hands on when the
-//! time has come.
+//! Delayed messages (`x-delayed-message` exchanges): reads the requested delay, and prepares a message for routing once
+//! the delay has elapsed.
 
 use amq_protocol::{protocol::BasicProperties, types::AMQPValue};
 
@@ -13,13 +13,14 @@ use crate::{
     routing::{DELAY, ahead},
 };
 
-/// How long a message is to wait, in milliseconds, if it is to wait at all.
+/// Returns the `x-delay` header in milliseconds, if it is a positive number.
 pub(super) fn asked(properties: &BasicProperties) -> Option<u64> {
     properties.headers().as_ref()?.inner().get(DELAY).map(arguments::value).as_ref().and_then(ahead)
 }
 
-/// A message that has waited long enough, for the bindings of the exchange that kept it. Its header says that the delay
-/// is over, by a minus. `None` if its properties cannot be read, which they could when it was published.
+/// Prepares a message whose delay has elapsed for routing through its exchange. The `x-delay` header is negated, so the
+/// message is not delayed again. Returns `None` if the properties do not parse, although they were validated on
+/// publish.
 pub(super) fn due(letter: &DeadLetter, to: &DeadLetters) -> Option<Forwarded> {
     let mut message = letter.message.clone();
     let properties = codec::decode_properties(&message.properties).ok()?;
@@ -28,7 +29,7 @@ pub(super) fn due(letter: &DeadLetter, to: &DeadLetters) -> Option<Forwarded> {
     routing_keys.extend(copies(&headers).ok()?);
     let mut shown = without(&headers, BLIND_COPIES);
     if let Some(delay) = asked(&properties) {
-        // pika reads numbers of 64 bits as unsigned.
+        // Use a 32-bit integer where possible, because pika reads 64-bit integers as unsigned.
         let over = -delay.cast_signed();
         shown.insert(DELAY.into(), i32::try_from(over).map_or(AMQPValue::LongLongInt(over), AMQPValue::LongInt));
     }

@@ -14,13 +14,13 @@ use crate::routing::Refusal;
 #[error("{} - {text}", .code.name())]
 pub(super) struct AmqpError {
     pub(super) code: ReplyCode,
-    /// What was wrong, without the code's name.
+    /// The error description, without the reply code's name.
     pub(super) text: String,
-    /// Class and method that caused it; zeros if none did.
+    /// The class id and method id that caused the error; zeros if no method did.
     pub(super) cause: (u16, u16),
 }
 
-/// What an error ends.
+/// Whether an error closes the channel or the whole connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     Channel,
@@ -84,7 +84,8 @@ impl ReplyCode {
         }
     }
 
-    /// The specification's "soft" errors end a channel, the "hard" ones a connection.
+    /// Returns the error's scope. The specification's "soft" errors close a channel, and its "hard" errors close the
+    /// connection.
     pub(super) fn scope(self) -> Scope {
         match self {
             Self::AccessRefused | Self::NotFound | Self::ResourceLocked | Self::PreconditionFailed => Scope::Channel,
@@ -98,7 +99,7 @@ impl AmqpError {
         Self { code, text: text.into(), cause: (0, 0) }
     }
 
-    /// Names the method that caused the error.
+    /// Records the method that caused the error.
     pub(super) fn caused_by(mut self, method: &AMQPClass) -> Self {
         self.cause = (method.get_amqp_class_id(), method.get_amqp_method_id());
         self
@@ -122,7 +123,7 @@ impl AmqpError {
         }))
     }
 
-    /// Code name and text, cut to what a short string holds.
+    /// Returns the code's name and the description, truncated to the 255 bytes of a short string.
     fn reply_text(&self) -> ShortString {
         let mut text = self.to_string();
         text.truncate(text.floor_char_boundary(usize::from(u8::MAX)));

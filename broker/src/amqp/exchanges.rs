@@ -1,4 +1,4 @@
-//! The exchange class: declare, delete, bind, unbind.
+//! Handles the methods of the AMQP exchange class: declare, delete, bind and unbind.
 
 use amq_protocol::protocol::{
     AMQPClass,
@@ -60,7 +60,8 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Messages are read from `source` and written to `destination`.
+    /// Checks the permissions for an exchange-to-exchange binding: write on `destination`, and read on `source` and the
+    /// topic.
     async fn permit_binding(&mut self, source: &str, destination: &str, key: &str) -> Result<(), AmqpError> {
         self.permit(Right::Write, Kind::Exchange, destination).await?;
         self.permit(Right::Read, Kind::Exchange, source).await?;
@@ -74,7 +75,7 @@ impl<P: Platform> Channel<P> {
         }
         if declare.passive {
             if !self.has_exchange(name) {
-                // This node's view may be behind.
+                // The local metadata may be stale. Catch up and check again.
                 self.change_meta(MetaOperation::Barrier).await?;
                 if !self.has_exchange(name) {
                     return Err(Refusal::no_exchange(name).into());
@@ -83,7 +84,7 @@ impl<P: Platform> Channel<P> {
         } else {
             let mut spec = exchange_spec(name, declare)?;
             self.permit(Right::Configure, Kind::Exchange, declare.exchange.as_str()).await?;
-            // Earlier builds exported it with its virtual host.
+            // Strip the virtual host prefix, which earlier builds included when exporting the alternate exchange.
             if let Some(alternate) = spec.alternate().map(|name| split(name).1.to_owned()) {
                 self.permit(Right::Read, Kind::Exchange, declare.exchange.as_str()).await?;
                 self.permit(Right::Write, Kind::Exchange, &alternate).await?;
@@ -92,7 +93,8 @@ impl<P: Platform> Channel<P> {
             }
             self.change_meta(MetaOperation::DeclareExchange { name: name.to_string(), spec }).await?;
             if self.is_vhost_deleted() {
-                // An exchange that outlived its virtual host would pass for a legacy key of "/".
+                // Undo the declaration. An exchange that outlived its virtual host would be mistaken for a legacy name
+                // in "/".
                 self.change_meta(MetaOperation::DeleteExchange { name: name.to_string(), if_unused: false }).await?;
                 return Err(self.vhost_deleted());
             }
@@ -112,8 +114,10 @@ impl<P: Platform> Channel<P> {
     }
 }
 
+/// Converts an `exchange.declare` into a validated `ExchangeSpec`.
+///
 /// # Errors
-/// 503 for an unknown type; 406 for arguments that do not fit the type or are no names.
+/// 503 for an unknown type; 406 if an argument does not apply to the type or is not a valid name.
 fn exchange_spec(name: &str, declare: &exchange::Declare) -> Result<ExchangeSpec, AmqpError> {
     let (kind, arguments) = (ExchangeKind::Direct, arguments(&declare.arguments));
     let exchange::Declare { durable, auto_delete, internal, .. } = *declare;
@@ -132,19 +136,19 @@ mod tests {
         let mut declare = exchange::Declare { exchange: "x".into(), kind: "direct".into(), ..Default::default() };
         declare.arguments.insert("alternate-exchange".into(), AMQPValue::LongString("other".into()));
         declare.arguments.insert("x-owner".into(), AMQPValue::LongString("billing".into()));
-        let spec = exchange_spec("x", &declare).expect("all is known");
+        let spec = exchange_spec("x", &declare).expect("the arguments are valid");
         assert_eq!((spec.alternate(), spec.arguments.get("x-owner")), (Some("other"), Some(&Value::text("billing"))));
         declare.arguments.insert("x-delayed-type".into(), AMQPValue::LongString("direct".into()));
         let error = exchange_spec("x", &declare).expect_err("a direct exchange delays nothing");
         assert!(error.code.number() == 406 && error.text.contains("x-delayed-type"), "{error}");
         declare.kind = "x-delayed-message".into();
-        let spec = exchange_spec("x", &declare).expect("that type has it");
+        let spec = exchange_spec("x", &declare).expect("a delayed exchange accepts x-delayed-type");
         assert_eq!((spec.kind, spec.type_name().as_str()), (ExchangeKind::Direct, "x-delayed-message"));
         declare.arguments.insert("x-delayed-type".into(), AMQPValue::LongString("x-delayed-message".into()));
-        assert_eq!(exchange_spec("x", &declare).expect_err("it routes nowhere").code.number(), 406);
+        assert_eq!(exchange_spec("x", &declare).expect_err("x-delayed-type must be a routing type").code.number(), 406);
         declare.arguments.insert("alternate-exchange".into(), AMQPValue::Boolean(true));
         declare.kind = "direct".into();
-        let error = exchange_spec("x", &declare).expect_err("it is no name");
+        let error = exchange_spec("x", &declare).expect_err("alternate-exchange must be a string");
         assert!(error.code.number() == 406 && error.text.contains("alternate-exchange"), "{error}");
     }
 }

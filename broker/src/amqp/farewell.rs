@@ -1,21 +1,22 @@
-//! A node that is told to stop: others lead what it led, and its clients are told to go elsewhere once they know what
-//! became of their publishes.
+//! Graceful shutdown: the node transfers its leaderships, sends outstanding publisher confirms and closes client
+//! connections.
 
 use std::{rc::Rc, time::Duration};
 
 use super::Server;
 use crate::platform::Platform;
 
-/// The longest that all of it may take.
+/// The time limit for the whole graceful shutdown.
 const PATIENCE: Duration = Duration::from_secs(15);
 
 const POLL: Duration = Duration::from_millis(10);
 
-/// What clients are told, in RabbitMQ's words.
+/// The close reason sent to clients, the same as RabbitMQ's.
 const REASON: &str = "broker forced connection closure with reason 'shutdown'";
 
 impl<P: Platform> Server<P> {
-    /// Returns when nobody counts on this node any more, or after some seconds: it may stop at any time.
+    /// Transfers leaderships and closes all client connections, waiting at most `SHUTDOWN_TIMEOUT`. The process may
+    /// exit afterwards.
     pub(crate) async fn say_farewell(self: &Rc<Self>) {
         self.open.set(false);
         self.cluster.set_leaving(true);
@@ -23,7 +24,7 @@ impl<P: Platform> Server<P> {
         let all = async {
             self.cluster.hand_over().await;
             self.cluster.clients().close_all(REASON);
-            // Who has not logged in has nothing here, and may never say a word.
+            // Do not wait for connections in the handshake: they have no state here and may never send anything.
             while self.seats.taken() > self.greeting.get() {
                 platform.sleep(POLL).await;
             }
@@ -32,7 +33,7 @@ impl<P: Platform> Server<P> {
             biased;
             () = all => {}
             () = platform.sleep(PATIENCE) => {
-                tracing::warn!("{} clients did not go within {} s", self.seats.taken(), PATIENCE.as_secs());
+                tracing::warn!("{} clients did not disconnect within {} s", self.seats.taken(), PATIENCE.as_secs());
             }
         }
     }

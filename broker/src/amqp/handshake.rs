@@ -1,4 +1,5 @@
-//! From the protocol header to `connection.open-ok`: who the client is and what both sides can do.
+//! The connection handshake, from the protocol header to `connection.open-ok`. Authenticates the client and negotiates
+//! limits and capabilities.
 
 use std::{io, rc::Rc, time::Duration};
 
@@ -17,37 +18,36 @@ use super::{
 };
 use crate::{RABBITMQ_VERSION, platform::Platform};
 
-/// What both sides agreed on.
+/// The client's identity and the connection parameters negotiated in the handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Agreed {
     pub(super) user: String,
-    /// What the client calls its connection.
+    /// The client-provided `connection_name`.
     pub(super) client_name: Option<String>,
     /// The client library and its version.
     pub(super) library: String,
-    /// The virtual host.
     pub(super) vhost: Rc<str>,
-    /// Bytes in a frame.
+    /// The maximum frame size, in bytes.
     pub(super) frame_max: u32,
     pub(super) channel_max: u16,
-    /// Zero: no heartbeats.
+    /// The heartbeat interval; zero disables heartbeats.
     pub(super) heartbeat: Duration,
-    /// The client understands `basic.cancel` from the broker.
+    /// Whether the client supports `basic.cancel` sent by the broker.
     pub(super) consumer_cancel_notify: bool,
-    /// The client understands `connection.blocked` from the broker.
+    /// Whether the client supports `connection.blocked`.
     pub(super) blocked_notify: bool,
 }
 
-/// Why there will be no connection.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     /// The stream ended or failed.
     #[error("{0}")]
     Lost(String),
-    /// The client said something that is not answered.
+    /// The broker drops the connection without sending `connection.close`.
     #[error("{0}")]
     Gone(String),
-    /// The client is told with `connection.close`.
+    /// The broker sends the error to the client in `connection.close`.
     #[error("{0}")]
     Refused(#[from] AmqpError),
 }
@@ -55,7 +55,7 @@ pub(super) enum HandshakeError {
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            // TLS says so of a certificate that is missing or wrong, which belongs in the log.
+            // TLS reports a missing or invalid certificate as `InvalidData`. This should be visible in the log.
             io::ErrorKind::InvalidData => Self::Gone(error.to_string()),
             _ => Self::Lost(error.to_string()),
         }
@@ -71,23 +71,25 @@ impl From<IncomingError> for HandshakeError {
     }
 }
 
-/// Decides who comes in.
+/// Checks credentials and virtual host access during the handshake.
 pub(super) trait Gate {
-    /// Whether there is a user of that name and password.
+    /// Returns whether the user exists and the password is correct.
     async fn is_login(&self, name: &str, password: &[u8]) -> bool;
 
-    /// The name that the client has proved by its certificate, once its first bytes are read.
+    /// Returns the user name from the client's TLS certificate. Available after the first read from the stream.
     fn certified(&self) -> Option<String>;
 
-    /// Whether there is a user of that name.
+    /// Returns whether the user exists.
     async fn is_user(&self, name: &str) -> bool;
 
+    /// Checks that the user may access the virtual host.
+    ///
     /// # Errors
-    /// With the reason, if the user may not use the virtual host.
+    /// Returns the reason if access is refused.
     async fn enter(&self, user: &str, vhost: &str) -> Result<(), String>;
 }
 
-/// Plays the broker's part of the handshake.
+/// Performs the server side of the handshake.
 pub(super) async fn accept<P: Platform>(
     incoming: &mut Incoming<P, impl AsyncRead + Unpin>,
     output: &mut (impl AsyncWrite + Unpin),
@@ -96,7 +98,7 @@ pub(super) async fn accept<P: Platform>(
 ) -> Result<Agreed, HandshakeError> {
     let header = incoming.protocol_header().await?;
     if header != Some(codec::PROTOCOL_HEADER) && header != Some(codec::EARLIER_HEADER) {
-        // AMQP 0-9-1, 4.2.2: answer with the version we speak, then close.
+        // AMQP 0-9-1, 4.2.2: reply with the supported protocol version, then close.
         output.write_all(&codec::PROTOCOL_HEADER).await?;
         output.flush().await?;
         return Err(HandshakeError::Gone("the client does not speak AMQP 0-9-1".into()));
@@ -203,8 +205,8 @@ fn start(is_certified: bool) -> connection::Start {
     }
     let mut server_properties = FieldTable::default();
     server_properties.insert("capabilities".into(), AMQPValue::FieldTable(capabilities));
-    // Clients go by what they know of RabbitMQ: some refuse a version that is too low, and Celery changes its prefetch
-    // in another way where the product has another name, which then changes nothing.
+    // Identify as RabbitMQ, because clients check these fields. Some refuse low versions. With another product name,
+    // Celery updates its prefetch in a way that has no effect.
     let names = [
         ("product", "RabbitMQ"),
         ("version", RABBITMQ_VERSION),
@@ -229,7 +231,7 @@ fn is_capable(client_properties: &FieldTable, name: &str) -> bool {
     matches!(capabilities.inner().get(name), Some(AMQPValue::Boolean(true)))
 }
 
-/// The user's name, if name and password are right.
+/// Authenticates the client with its chosen SASL mechanism, and returns the user name.
 async fn authenticate(start_ok: &connection::StartOk, gate: &impl Gate) -> Result<String, AmqpError> {
     let refused = |text: String| {
         let method = AMQPClass::Connection(connection::AMQPMethod::StartOk(start_ok.clone()));
@@ -256,7 +258,7 @@ async fn authenticate(start_ok: &connection::StartOk, gate: &impl Gate) -> Resul
     Err(refused(text))
 }
 
-/// Name and password (SASL PLAIN, RFC 4616).
+/// Parses the user name and password from a SASL PLAIN response (RFC 4616).
 fn plain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     match response.split(|byte| *byte == 0).collect::<Vec<_>>()[..] {
         [_authorize_as, name, password] => Some((name.to_vec(), password.to_vec())),
@@ -264,7 +266,8 @@ fn plain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     }
 }
 
-/// The same from a table without its size, as early clients send it.
+/// Parses the user name and password from an AMQPLAIN response: a field table without its length prefix, sent by older
+/// clients.
 fn amqplain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     let sized = [&u32::try_from(response.len()).ok()?.to_be_bytes(), response].concat();
     let (_, table) = is_shallow(&sized).then(|| parse_field_table(&sized[..]))?.ok()?;
@@ -275,7 +278,8 @@ fn amqplain(response: &[u8]) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((text("LOGIN")?, text("PASSWORD")?))
 }
 
-/// A client may lower what was offered, but not raise it; 0 asks for no limit at all.
+/// Checks a limit from `connection.tune-ok`. A client may lower the offered limit but not raise it. Zero means
+/// unlimited and is refused.
 fn check_limit(name: &str, chosen: u32, least: u32, offered: u32) -> Result<(), AmqpError> {
     let wrong = if chosen != 0 && chosen < least {
         format!("lower than the minimum allowed value ({least})")

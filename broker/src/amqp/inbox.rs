@@ -1,4 +1,4 @@
-//! Requests on their way from a connection's reader to one of its channels, bounded by what they weigh.
+//! The queue of requests from a connection's reader to one channel, bounded by memory use.
 
 use std::{
     cell::{Cell, RefCell},
@@ -9,12 +9,12 @@ use tokio::sync::Notify;
 
 use super::content::Request;
 
-/// Bytes that may wait for a channel before its connection stops reading.
+/// The connection stops reading when a channel has this many bytes of queued requests.
 const LIMIT: usize = 1 << 20;
 
 #[derive(Default)]
 pub(super) struct Inbox {
-    /// Each with the first barrier that begins after it had arrived.
+    /// Queued requests, each with the number of the first metadata barrier that starts after its arrival.
     requests: RefCell<VecDeque<(u64, Request)>>,
     bytes: Cell<usize>,
     /// The channel has ended: requests are dropped.
@@ -24,7 +24,8 @@ pub(super) struct Inbox {
 }
 
 impl Inbox {
-    /// Adds a request, whatever its size; the reader must wait for [`Self::room`] before it reads on.
+    /// Queues a request, even if it exceeds the limit. The reader must await [`Self::wait_for_space`] before reading
+    /// more.
     pub(super) fn push(&self, barrier: u64, request: Request) {
         if self.closed.get() {
             return;
@@ -47,7 +48,7 @@ impl Inbox {
         self.requests.borrow_mut().push_front((barrier, request));
     }
 
-    /// Drops what is queued and whatever comes.
+    /// Drops all queued requests and any that are pushed later.
     pub(super) fn close(&self) {
         self.closed.set(true);
         self.requests.borrow_mut().clear();

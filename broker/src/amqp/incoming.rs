@@ -1,4 +1,4 @@
-//! What comes from the client: bytes read from the stream, cut into frames.
+//! Reads bytes from a client's stream and splits them into frames.
 
 use std::{cell::Cell, io, rc::Rc, time::Duration};
 
@@ -8,17 +8,18 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use super::codec::{self, Frame, FrameError};
 use crate::platform::{Chaos, Platform, Sabotage};
 
-/// Bytes asked of the stream at once.
+/// The maximum number of bytes per read.
 const READ_SIZE: usize = 64 * 1024;
 
-/// What a chaos point makes of a read has no more bytes than this: less than most messages, more than most methods.
+/// The maximum size of a read shortened by a chaos point, in bytes. It is smaller than most messages and larger than
+/// most methods.
 const SHORT_READ_MAX: u64 = 64;
 
 pub(super) struct Incoming<P, R> {
     platform: P,
     stream: R,
     buffer: BytesMut,
-    /// Bytes in a frame, 0 for no limit.
+    /// The maximum frame size in bytes; 0 is unlimited.
     pub(super) frame_max: u32,
     /// When bytes last arrived, on the platform's monotonic clock.
     heard: Rc<Cell<Duration>>,
@@ -42,7 +43,7 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
         Rc::clone(&self.heard)
     }
 
-    /// The protocol header, or whatever eight bytes came in its place; `None` if the stream ended before.
+    /// Reads the eight-byte protocol header, which the caller must validate. Returns `None` if the stream ends first.
     pub(super) async fn protocol_header(&mut self) -> io::Result<Option<[u8; 8]>> {
         loop {
             if let Some(header) = self.buffer.first_chunk() {
@@ -50,7 +51,8 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
                 drop(self.buffer.split_to(header.len()));
                 return Ok(Some(header));
             }
-            // Something else than AMQP is answered at its first wrong byte, for it may wait for an answer.
+            // Return at the first wrong byte, because a non-AMQP client may wait for a reply before sending eight
+            // bytes.
             if ![codec::PROTOCOL_HEADER, codec::EARLIER_HEADER].iter().any(|header| header.starts_with(&self.buffer)) {
                 return Ok(Some([0; 8]));
             }
@@ -60,7 +62,7 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
         }
     }
 
-    /// The next frame; `None` at the end of the stream. Cancel-safe.
+    /// Reads the next frame. Returns `None` at the end of the stream. Cancel-safe.
     pub(super) async fn frame(&mut self) -> Result<Option<Frame>, IncomingError> {
         loop {
             if self.platform.sabotaged(Sabotage::FrameEndLost) {
@@ -75,7 +77,7 @@ impl<P: Platform, R: AsyncRead + Unpin> Incoming<P, R> {
         }
     }
 
-    /// Forgets what was read and not yet cut into frames: after bytes that are no frame there is no next one in them.
+    /// Discards buffered bytes. After a framing error, the next frame boundary cannot be found in them.
     pub(super) fn discard(&mut self) {
         self.buffer.clear();
     }

@@ -21,10 +21,10 @@ use crate::{
     platform::Platform,
 };
 
-/// The memory of the methods that may wait for the channels of one connection.
+/// The memory limit for methods queued on all channels of one connection, in bytes.
 const METHOD_BYTES_MAX: u64 = 4 << 20;
 
-/// How long a connection keeps its turn to complete a message.
+/// How long a connection may hold the exclusive permit to complete a message under memory pressure.
 const TURN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A connection that has waited this long for memory gets `connection.blocked`.
@@ -33,11 +33,12 @@ const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// The limits that all connections of a node share.
 #[derive(Clone)]
 pub(super) struct IntakeLimits {
-    /// Unfinished bodies.
+    /// The memory budget for partly received message bodies.
     unfinished: Rc<Budget>,
-    /// Open transactions. They can stay open for long, so they must not take the memory of other publishers.
+    /// The memory budget for open transactions. It is separate, so that long transactions cannot starve other
+    /// publishers.
     pub(super) transactions: Rc<Budget>,
-    /// Complete requests that wait for their channel.
+    /// The memory budget for complete requests that their channel has not handled yet.
     waiting: Rc<Budget>,
     turn: Arc<Semaphore>,
     /// Connections take turns while `unfinished` is above this.
@@ -65,7 +66,7 @@ pub(super) struct Intake {
     limits: IntakeLimits,
     bodies: Rc<Budget>,
     methods: Rc<Budget>,
-    /// The turn to complete a message, and when it ends.
+    /// The exclusive permit to complete a message under memory pressure, and its expiry time.
     turn: Option<(OwnedSemaphorePermit, Duration)>,
     /// The connection has had a turn for its unfinished bodies.
     had_turn: bool,

@@ -1,4 +1,4 @@
-//! What a client's names for queues and exchanges stand for.
+//! Resolves the queue and exchange names that a client uses.
 
 use super::{
     channel::Channel,
@@ -11,11 +11,11 @@ use crate::{
 };
 
 impl<P: Platform> Channel<P> {
-    /// The queue called `name`, if there is one. Before it says no, or names one that lives on another node alone, it
-    /// makes sure that this node's view is not stale.
+    /// Looks up a queue. Catches up with the metadata before reporting a missing queue or a transient queue on another
+    /// node.
     ///
     /// # Errors
-    /// 405 if it is a private queue of another node's client.
+    /// 405 if the queue is private to a client of another node.
     pub(super) async fn find_queue(&mut self, name: &FullName) -> Result<Option<QueueRecord>, AmqpError> {
         let found = self.local_queue(name);
         if found.as_ref().is_some_and(|queue| !self.cluster().is_foreign(queue.group)) {
@@ -32,8 +32,8 @@ impl<P: Platform> Channel<P> {
         Ok(self.local_queue(name))
     }
 
-    /// Whether `name` stands for another queue than the one that was found `gone`. This node may have been behind, and
-    /// have asked a queue that was deleted and declared anew long ago.
+    /// Returns whether `name` now refers to a different queue than the deleted queue `gone`. With stale metadata, this
+    /// node may have used a queue that was since deleted and redeclared.
     pub(super) async fn has_successor(&mut self, name: &FullName, gone: GroupId) -> Result<bool, AmqpError> {
         if gone.is_transient() {
             return Ok(false);
@@ -48,10 +48,10 @@ impl<P: Platform> Channel<P> {
         found.filter(|queue| !self.deleted.contains(&queue.group))
     }
 
-    /// The queue called `name`, where an empty name means the one declared last on this channel.
+    /// Looks up a queue that must exist. An empty name means the queue last declared on this channel.
     ///
     /// # Errors
-    /// 404 if there is none; 405 if it is exclusive to another connection.
+    /// 404 if the queue does not exist; 405 if it is exclusive to another connection.
     pub(super) async fn existing_queue(&mut self, name: &str) -> Result<(FullName, QueueRecord), AmqpError> {
         let name = self.queue_name(name)?;
         match self.find_queue(&name).await? {
@@ -63,6 +63,8 @@ impl<P: Platform> Channel<P> {
         }
     }
 
+    /// Checks that this connection may use the queue.
+    ///
     /// # Errors
     /// 405 if the queue is exclusive to another connection.
     pub(super) fn check_access(&self, name: &FullName, queue: &QueueRecord) -> Result<(), AmqpError> {
@@ -77,7 +79,7 @@ impl<P: Platform> Channel<P> {
         self.cluster().meta().resolve(&self.parts.vhost, name)
     }
 
-    /// Whether the client's virtual host was deleted. Its connection is about to be closed then.
+    /// Returns whether the client's virtual host was deleted, in which case the connection is about to be closed.
     pub(super) fn is_vhost_deleted(&self) -> bool {
         !self.cluster().meta().has_vhost(&self.parts.vhost)
     }
@@ -87,8 +89,10 @@ impl<P: Platform> Channel<P> {
         AmqpError::new(ReplyCode::NotFound, format!("vhost '{}' is deleted", self.parts.vhost))
     }
 
+    /// Returns a queue's full name. An empty name means the queue last declared on this channel.
+    ///
     /// # Errors
-    /// 404 for an empty name on a channel that has declared no queue.
+    /// 404 if the name is empty and the channel has declared no queue.
     pub(super) fn queue_name(&self, name: &str) -> Result<FullName, AmqpError> {
         if !name.is_empty() {
             return Ok(self.full_name(name));

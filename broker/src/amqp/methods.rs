@@ -1,4 +1,4 @@
-//! What each method of a client leads to, and how long it may take.
+//! Dispatches a channel's methods to their handlers, with a timeout for those that wait for the cluster.
 
 use std::time::Duration;
 
@@ -11,22 +11,23 @@ use super::{
 };
 use crate::platform::Platform;
 
-/// How long a client waits for an answer that other nodes have a say in, before its connection is closed.
+/// How long a method may wait for the cluster before the client's connection is closed.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(30);
 
 impl<P: Platform> Channel<P> {
-    /// Does what the client asks for. What other nodes have a say in may take its time, but not for ever.
+    /// Handles a client method. Methods that depend on other nodes are limited by `CLUSTER_TIMEOUT`.
     pub(super) async fn answer(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
         use basic::AMQPMethod::{Consume, Get};
         if !matches!(method, AMQPClass::Exchange(_) | AMQPClass::Queue(_) | AMQPClass::Basic(Consume(_) | Get(_))) {
             return self.method(method).await;
         }
-        // What is rare and may wait is boxed, here and below: its kilobytes would be copied for every publish and ack.
+        // Futures of rare, slow methods are boxed here and below. Otherwise their kilobytes of state would be copied
+        // for every publish and ack.
         Box::pin(self.answer_in_time(method)).await
     }
 
     async fn answer_in_time(&mut self, method: &AMQPClass) -> Result<Flow, AmqpError> {
-        // Who does not read holds itself up.
+        // Time with a full output buffer does not count: that delay is caused by a client that is not reading.
         let (platform, outgoing) = (self.cluster().platform().clone(), self.parts.outgoing.clone());
         let patience = async {
             let mut waited = Duration::ZERO;
@@ -53,7 +54,7 @@ impl<P: Platform> Channel<P> {
             AMQPClass::Channel(channel::AMQPMethod::Close(_)) => return Ok(Flow::End(End::ByClient)),
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) => self.flow(flow.active)?,
             AMQPClass::Access(access::AMQPMethod::Request(_)) => {
-                // Deprecated; every client may do everything it asks for here.
+                // `access.request` is deprecated and always succeeds.
                 self.reply(AMQPClass::Access(access::AMQPMethod::RequestOk(access::RequestOk {})));
             }
             AMQPClass::Exchange(method) => Box::pin(self.exchange_method(method)).await?,
@@ -64,7 +65,7 @@ impl<P: Platform> Channel<P> {
                     let text = "cannot switch from tx to confirm mode";
                     return Err(AmqpError::new(ReplyCode::PreconditionFailed, text));
                 }
-                // Empty, unless the bug is planted.
+                // The map is empty except under the planted bug `TagsGoOn`.
                 let before = self.parts.tags.borrow().get(&self.parts.number).copied();
                 self.confirms.get_or_insert_with(|| Confirms::after(before.unwrap_or(0)));
                 if !select.nowait {
@@ -92,7 +93,7 @@ impl<P: Platform> Channel<P> {
                 self.reply(AMQPClass::Basic(Basic::RecoverOk(basic::RecoverOk {})));
             }
             Basic::RecoverAsync(recover) => return self.recover(recover.requeue),
-            // The answer to our own basic.cancel, which did not ask for one.
+            // Ignore a reply to the broker's own `basic.cancel`, which was sent with `nowait`.
             Basic::CancelOk(_) => {}
             _ => return Err(not_for_a_broker()),
         }

@@ -1,14 +1,14 @@
-//! The client side of AMQP 0-9-1: connections, channels, frames.
+//! The AMQP 0-9-1 server: connections, channels and frames.
 //!
-//! One connection is a reader (the connection's own task), a writer, and one task per channel:
-//! - the reader cuts bytes into frames, puts messages together and hands each request to its channel's inbox;
-//! - a channel takes requests and the cluster's events in turn, in order, so that a request that waits for the
-//!   cluster holds up its own channel only;
-//! - the writer sends whatever has gathered in the connection's output buffer, and heartbeats when that is nothing.
+//! A connection has a reader (the connection's own task), a writer, and one task per channel:
+//! - The reader decodes frames, reassembles messages and queues each request in its channel's inbox.
+//! - A channel alternates between requests and cluster events, in order. A request that waits for the cluster delays
+//!   only its own channel.
+//! - The writer sends the connection's output buffer, or heartbeats when idle.
 //!
-//! Back-pressure goes the whole way: a queue that cannot take more stops the channel, its full inbox stops the reader,
-//! and the socket's window the client; a client that can hear it is told so (`connection.blocked`). A client that does
-//! not read fills its output buffer, which stops its channels.
+//! Backpressure is end to end. A backlogged queue pauses the channel, the channel's full inbox pauses the reader, and
+//! the TCP window pauses the client. Clients that support `connection.blocked` are notified. A client that does not
+//! read fills its output buffer, which pauses its channels.
 
 mod access;
 mod addressing;
@@ -65,29 +65,29 @@ use crate::{
     seats::Seats,
 };
 
-/// Bytes on their way between this node and its own broker.
+/// The buffer size of an in-process connection, in bytes.
 const LOCAL_BUFFER: usize = 256 << 10;
 
-/// What all connections of a node share.
+/// The state shared by all AMQP connections of a node.
 pub(crate) struct Server<P: Platform> {
     pub(crate) cluster: Cluster<P>,
     pub(crate) config: AmqpConfig,
     passwords: Passwords,
-    /// Clients are taken.
+    /// Whether the server accepts new clients.
     open: Cell<bool>,
-    /// The clients that are connected, or are about to be.
+    /// Counts and limits client connections, including those still in the handshake.
     seats: Seats,
     pub(crate) tally: Tally,
-    /// Publishers wait, since messages take too much memory.
+    /// Set while publishers are blocked because messages take too much memory.
     short_of_memory: Cell<bool>,
     intake: IntakeLimits,
-    /// The output buffers of all connections, and messages that are being read from disk for them.
+    /// The memory budget for all output buffers, and for messages being read from disk for delivery.
     output: Rc<Budget>,
-    /// How many clients have not logged in yet.
+    /// The number of connections still in the handshake.
     greeting: Cell<usize>,
-    /// The number of the latest consumer: unique within the node's session.
+    /// The last assigned consumer id. Ids are unique within the node's session.
     last_consumer: Cell<u64>,
-    /// The same of connections.
+    /// The last assigned connection id. Ids are unique within the node's session.
     last_connection: Cell<u64>,
 }
 
@@ -110,8 +110,8 @@ impl<P: Platform> Server<P> {
         })
     }
 
-    /// A connection without a network, for what this node itself asks of its broker in the name of a user whom it
-    /// knows. The password is not looked at. `None` while no clients are taken.
+    /// Opens an in-process AMQP connection for an already authenticated user. The handshake does not check the
+    /// password. Returns `None` if the server is not accepting clients.
     pub(crate) fn connect_here(self: &Rc<Self>) -> Option<DuplexStream> {
         if !self.open.get() {
             return None;
@@ -122,11 +122,11 @@ impl<P: Platform> Server<P> {
         Some(client)
     }
 
-    /// Sees to it that the cluster has the virtual hosts of this node's settings.
+    /// Creates the virtual hosts from this node's configuration in the cluster.
     pub(crate) async fn add_vhosts(&self) {
         for name in self.config.vhosts.iter().cloned() {
             if !self.cluster.meta().has_vhost(&name) {
-                // The name is checked against this node's replica of the metadata.
+                // Catch up first, because the name is validated against the local metadata.
                 self.cluster.catch_up().await;
             }
             if let Err(refusal) = self.cluster.change(MetaOperation::AddVhost { name }).await {
@@ -135,12 +135,12 @@ impl<P: Platform> Server<P> {
         }
     }
 
-    /// Whether clients are taken.
+    /// Returns whether the server accepts new clients.
     pub(crate) fn is_open(&self) -> bool {
         self.open.get() && !self.cluster.is_leaving()
     }
 
-    /// How many connections there are, and how many there may be.
+    /// Returns the current number of connections and the limit.
     pub(crate) fn seats(&self) -> (usize, usize) {
         (self.seats.taken(), self.seats.most)
     }
@@ -156,10 +156,10 @@ impl<P: Platform> Server<P> {
     }
 }
 
-/// Serves clients on `addresses` (`host:port`) until the node's process ends.
+/// Serves clients on `addresses` (`host:port`) until the node's process exits.
 ///
 /// # Errors
-/// If one of them cannot be bound, with that one.
+/// Returns the address and the I/O error if binding fails.
 pub async fn serve<P: Platform>(
     cluster: Cluster<P>,
     addresses: &[String],
@@ -170,7 +170,7 @@ pub async fn serve<P: Platform>(
     listen(&server, addresses).await
 }
 
-/// The same for a server that others know too.
+/// Accepts clients on `addresses` for an existing, shared `Server`. Returns only if binding fails.
 pub(crate) async fn listen<P: Platform>(
     server: &Rc<Server<P>>,
     addresses: &[String],
@@ -209,7 +209,7 @@ async fn accept<P: Platform>(server: Rc<Server<P>>, address: String, listener: P
         };
         tokio::select! {
             biased;
-            // Whoever looks whether the port is open goes elsewhere.
+            // Close the listener, so that TCP health checks direct clients to other nodes.
             () = server.cluster.until_leaving(true) => open = None,
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => server.take(&address, stream, peer, &mut is_full),
@@ -224,14 +224,16 @@ async fn accept<P: Platform>(server: Rc<Server<P>>, address: String, listener: P
 }
 
 impl<P: Platform> Server<P> {
-    /// Serves a client, unless there are too many.
+    /// Spawns the task for an accepted connection, or drops the connection if the limit is reached.
     fn take(self: &Rc<Self>, address: &str, stream: P::Stream, peer: String, is_full: &mut bool) {
         let seat = self.seats.take();
         let was_full = std::mem::replace(is_full, seat.is_none());
         let Some(seat) = seat else {
             if !was_full {
                 let most = self.seats.most;
-                tracing::warn!("{peer} and whoever comes now is turned away: there are {most} connections");
+                tracing::warn!(
+                    "{peer} and further clients are turned away: the limit of {most} connections is reached"
+                );
             }
             return;
         };

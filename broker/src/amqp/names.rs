@@ -1,12 +1,12 @@
-//! Names of queues and exchanges lose their line breaks where they are declared, bound or deleted, as in RabbitMQ:
-//! programs read them from files, and compare.
+//! Strips line breaks from queue and exchange names on declare, bind, unbind and delete, as RabbitMQ does. Programs
+//! that read names from files often leave the line break in.
 
 use amq_protocol::{
     protocol::{AMQPClass, exchange::AMQPMethod as Exchange, queue::AMQPMethod as Queue},
     types::ShortString,
 };
 
-/// The method with each such name in one line.
+/// Returns the method with line breaks removed from its queue and exchange names.
 pub(super) fn in_one_line(mut method: AMQPClass) -> AMQPClass {
     match &mut method {
         AMQPClass::Queue(Queue::Declare(it)) => join(&mut it.queue),

@@ -1,8 +1,8 @@
-//! How deep the tables of a frame nest, measured without recursion.
+//! Checks the nesting depth of field tables without recursion.
 //!
-//! The table parser recurses once per level, so a frame full of tables within tables would overflow the stack. This
-//! walk comes first and needs none. It visits values in the parser's own order and stops where the parser would stop,
-//! so whatever it lets through is no deeper for the parser.
+//! The table parser recurses once per level, so deeply nested tables would overflow the stack. This check runs first.
+//! It visits values in the parser's order and stops where the parser would stop, so the parser never goes deeper than
+//! the measured depth.
 
 use bytes::Buf;
 
@@ -13,7 +13,8 @@ pub(super) const LIMIT: usize = 32;
 pub(super) fn method_table(payload: &[u8]) -> Option<&[u8]> {
     let (class, method) = (read_u16(payload)?, read_u16(payload.get(2..)?)?);
     let arguments = payload.get(4..)?;
-    // Short strings after the reserved short, and then whether an octet of flags precedes the table.
+    // For each method: the number of short strings after the reserved field, and whether a flags octet precedes the
+    // table.
     let (names, flags) = match (class, method) {
         (10, 11) => return Some(arguments),
         (40, 10) | (60, 20) => (2, true),
@@ -47,7 +48,8 @@ pub(super) fn is_shallow(bytes: &[u8]) -> bool {
     walk(bytes).unwrap_or(true)
 }
 
-/// `None`: malformed; the parser will say so.
+/// Returns whether the table is within the nesting limit. Returns `None` for malformed input, which the parser reports
+/// later.
 fn walk(bytes: &[u8]) -> Option<bool> {
     struct Level<'a> {
         rest: &'a [u8],
@@ -92,7 +94,7 @@ fn walk(bytes: &[u8]) -> Option<bool> {
     Some(true)
 }
 
-/// What a 32-bit length counts, and what follows.
+/// Splits off a value with a 32-bit length prefix. Returns the value and the remaining bytes.
 fn sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let len = bytes.get(..4)?.get_u32() as usize;
     bytes[4..].split_at_checked(len)

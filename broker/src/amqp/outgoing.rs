@@ -1,8 +1,8 @@
-//! What goes to the client: one bounded buffer per connection, and the task that writes it.
+//! The bounded output buffer of a connection, and the task that writes it to the socket.
 //!
-//! Whoever has something to say appends whole frames, and the content of a message in one go, so nothing is ever
-//! interleaved. Before taking up new work a channel waits for [`Outgoing::room`]; a client that does not read thus
-//! stops its own channels and costs no more than [`LIMIT`] plus one message.
+//! Callers append whole frames, and all frames of a message at once, so messages are never interleaved. A channel
+//! awaits [`Outgoing::wait_for_space`] before taking new work. A client that does not read therefore pauses its own
+//! channels and uses at most [`LIMIT`] plus one message.
 //!
 //! The buffers of all connections share a budget. While it is exceeded, large deliveries wait, and a connection whose
 //! client has stopped reading is closed if it keeps another client waiting.
@@ -25,13 +25,13 @@ use crate::{
     platform::{Platform, Sabotage},
 };
 
-/// Bytes that wait for the socket before channels pause.
+/// A connection's channels pause when this many bytes are waiting to be written.
 pub(super) const LIMIT: usize = 1 << 20;
 
-/// The memory of a write is used again for the next one, unless it is more than this: an idle connection keeps it.
+/// The largest write buffer that is reused, in bytes. It is limited because an idle connection keeps the allocation.
 const KEPT_BYTES_MAX: usize = 16 << 10;
 
-/// How long the last bytes of an ending connection may take.
+/// How long a closing connection may take to write its remaining output.
 const FAREWELL: Duration = Duration::from_secs(5);
 
 /// How long a socket may accept nothing while other connections wait for the memory of its buffer.
@@ -49,20 +49,20 @@ struct Shared {
     in_flight: Cell<usize>,
     /// No more will be appended: flush and close.
     finished: Cell<bool>,
-    /// The socket failed; nothing appended goes anywhere.
+    /// The socket failed, so further output is discarded.
     broken: Cell<bool>,
     filled: Notify,
     drained: Notify,
     frame_max: u32,
     budget: Rc<Budget>,
-    /// Counts `buffer` and `in_flight`.
+    /// The memory charge for `buffer` and `in_flight`.
     charge: RefCell<Charge>,
     /// How many writes the socket has accepted.
     writes: Cell<u64>,
 }
 
 impl Outgoing {
-    /// `frame_max` in bytes, 0 for no limit. The buffer counts against `node_budget`.
+    /// Creates an output buffer that counts against `node_budget`. `frame_max` is in bytes; 0 is unlimited.
     pub(super) fn new(frame_max: u32, node_budget: &Rc<Budget>) -> Self {
         let budget = node_budget.nested(LIMIT as u64);
         let shared = Shared {
@@ -84,7 +84,7 @@ impl Outgoing {
         self.append(|buffer| codec::put_method(buffer, channel, method));
     }
 
-    /// A method with its content, as one.
+    /// Appends a method and its content frames contiguously.
     pub(super) fn content(&self, channel: u16, method: &AMQPClass, properties: &[u8], body: &[u8]) {
         let frame_max = self.shared.frame_max;
         self.append(|buffer| {
@@ -104,15 +104,15 @@ impl Outgoing {
         self.waiting() < LIMIT
     }
 
-    /// Bytes that the socket has not accepted yet.
+    /// Returns the number of bytes that the socket has not accepted yet.
     pub(super) fn waiting(&self) -> usize {
         self.shared.buffer.borrow().len() + self.shared.in_flight.get()
     }
 
-    /// Waits until there is room for more.
+    /// Waits until fewer than [`LIMIT`] bytes are pending.
     pub(super) async fn room(&self) {
         loop {
-            // Made before the check, so that no wake-up between check and wait is lost.
+            // Create the future before the check, so that no wake-up is lost in between.
             let drained = self.shared.drained.notified();
             if self.has_room() {
                 return;
@@ -121,7 +121,7 @@ impl Outgoing {
         }
     }
 
-    /// Lets the writer flush what is there, close the stream and end.
+    /// Signals the writer to flush the buffer, close the stream and exit.
     pub(super) fn finish(&self) {
         self.shared.finished.set(true);
         self.shared.filled.notify_one();
@@ -140,8 +140,8 @@ impl Outgoing {
         self.shared.charge.borrow_mut().resize(self.waiting());
     }
 
-    /// The writer: everything that has gathered in one write, then a flush; a heartbeat whenever nothing was sent for
-    /// half of `heartbeat` (zero: never). Ends when the stream fails or after [`Self::finish`].
+    /// Runs the writer task, which writes and flushes the buffer in batches. Sends a heartbeat after half of
+    /// `heartbeat` without output (never if zero). Returns when the stream fails or after [`Self::finish`].
     pub(super) async fn write_to<P: Platform>(
         self,
         platform: P,
@@ -225,7 +225,8 @@ impl Outgoing {
         }
     }
 
-    /// Ends some time after the connection has, so that a peer who does not read cannot keep its writer for ever.
+    /// Completes `FINAL_FLUSH_TIMEOUT` after the connection ends, so that a client that does not read cannot keep the
+    /// writer alive.
     async fn overdue<P: Platform>(&self, platform: &P) {
         while !self.shared.finished.get() {
             self.shared.filled.notified().await;

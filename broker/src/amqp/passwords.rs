@@ -1,8 +1,8 @@
-//! Checks passwords without keeping the node from its work.
+//! Verifies passwords without blocking the node's thread.
 //!
-//! Argon2 takes time and memory on purpose. So one password is checked at a time, beside the node's own thread, and
-//! what came of it is remembered: after a failure thousands of clients come back at once, most of them as the same
-//! user, and those with yesterday's password try it for ever.
+//! Argon2 is deliberately slow and memory-intensive. Passwords are therefore verified one at a time on another thread,
+//! and the results are cached. After a failure, thousands of clients reconnect at once, mostly as the same user, and
+//! clients with an outdated password retry forever.
 
 use std::{
     cell::RefCell,
@@ -17,14 +17,14 @@ use crate::{
     routing::{User, equal_in_constant_time},
 };
 
-/// Wrong passwords that are remembered.
+/// The maximum number of cached wrong passwords.
 const WRONG_MAX: usize = 1000;
 
 pub(super) struct Passwords {
     turn: Semaphore,
-    /// Of each user, a digest of what is stored and the password that fits it.
+    /// For each user, a digest of the stored hash and the password that matched it.
     right: RefCell<BTreeMap<String, Digest>>,
-    /// The same of passwords that do not fit.
+    /// Digests of a stored hash and a password that did not match it.
     wrong: RefCell<BTreeSet<[u8; SHA256_OUTPUT_LEN]>>,
 }
 
@@ -35,7 +35,7 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// Whether it is the password of `user`, who is called `name`.
+    /// Returns whether `password` is correct for `user`. `name` is the user name, used as the cache key.
     pub(super) async fn fits<P: Platform>(&self, platform: &P, name: &str, user: User, password: &[u8]) -> bool {
         if !user.hashing.is_slow() {
             return user.knows(password);
@@ -51,8 +51,8 @@ impl Passwords {
         if let Some(fits) = remembered() {
             return fits;
         }
-        let _turn = self.turn.acquire().await.expect("it is never closed");
-        // Whoever was before may have been the same.
+        let _turn = self.turn.acquire().await.expect("the semaphore is never closed");
+        // Check the cache again: the previous permit holder may have verified the same password.
         if let Some(fits) = remembered() {
             return fits;
         }

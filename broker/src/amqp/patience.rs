@@ -1,8 +1,8 @@
-//! A client that neither acks a message nor gives it back loses its channel after a while, and others get what it held:
-//! a worker that hangs would keep it for ever.
+//! The consumer timeout: closes a channel that leaves a delivery unsettled for too long, which requeues its messages.
+//! Otherwise a hung worker would hold them forever.
 //!
-//! A channel looks at what it has delivered every so often, and adds up the times between its looks instead of reading
-//! a clock for each message. A queue's declaration or policy may name another timeout than the node's.
+//! A channel checks its deliveries periodically. It sums the intervals between checks instead of reading the clock for
+//! each message. A queue argument or policy can override the node's timeout.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,18 +18,18 @@ use crate::{
     routing::{Arguments, Policies, QueueRecord, split},
 };
 
-/// The longest from one look to the next.
+/// The maximum interval between consumer timeout checks.
 const BETWEEN_MAX: Duration = Duration::from_secs(60);
-/// What is kept for a shorter time is looked at so often in that time.
+/// The number of checks per timeout period, unless `CHECK_INTERVAL_MAX` requires more.
 const LOOKS: u32 = 10;
 
-/// The queues that a channel takes messages from.
+/// The consumer timeout settings of the queues that a channel reads from, and the schedule for checking them.
 #[derive(Default)]
 pub(super) struct Timeouts {
     queues: BTreeMap<GroupId, Source>,
-    /// The hash of the policies that the next look was planned by; `None`: it is to be planned anew.
+    /// The hash of the policies when the next check was scheduled. `None` forces the schedule to be recomputed.
     planned_by: Option<u64>,
-    /// From the last look to the next.
+    /// The interval from the last check to the next.
     between: Duration,
 }
 
@@ -39,14 +39,14 @@ struct Source {
 }
 
 impl Source {
-    /// The lowest that the declaration and policies say.
+    /// Returns the lowest consumer timeout set by the queue's arguments and policies.
     fn timeout(&self, vhost: &str, policies: &Policies) -> Option<Duration> {
         policies.consumer_timeout(vhost, &self.name, &self.declared)
     }
 }
 
 impl<P: Platform> Channel<P> {
-    /// The channel is about to take messages from this queue.
+    /// Starts tracking the consumer timeout of a queue that the channel is about to read from.
     pub(super) fn note_timeout(&mut self, name: &str, queue: &QueueRecord) {
         if self.timeouts.queues.contains_key(&queue.group) {
             return;
@@ -58,13 +58,14 @@ impl<P: Platform> Channel<P> {
         self.timeouts.queues.insert(queue.group, source);
     }
 
-    /// Whether a new queue or a new policy asks for an earlier look than the one that is planned.
+    /// Returns whether a new queue or policy requires an earlier timeout check than the scheduled one.
     pub(super) fn must_look_sooner(&mut self) -> bool {
         let policies = self.cluster().meta().policies().hash();
         self.timeouts.planned_by.replace(policies) != Some(policies) && self.until_look() < self.timeouts.between
     }
 
-    /// Waits until it is time to look again. It keeps nothing of the channel.
+    /// Schedules the next timeout check. The returned future completes when the check is due and does not borrow the
+    /// channel.
     pub(super) fn next_look(&mut self) -> impl Future<Output = ()> + use<P> {
         let between = self.until_look();
         self.timeouts.between = between;
@@ -73,8 +74,10 @@ impl<P: Platform> Channel<P> {
         async move { platform.sleep(between).await }
     }
 
+    /// Checks unacked deliveries against their consumer timeouts.
+    ///
     /// # Errors
-    /// 406 if the client has kept a message for too long.
+    /// 406 if a delivery has timed out.
     pub(super) fn look(&mut self) -> Result<(), AmqpError> {
         let ages = self.unacked.look();
         let consumed: BTreeSet<GroupId> = self.consumers.values().map(|consumer| consumer.group).collect();
@@ -98,7 +101,7 @@ impl<P: Platform> Channel<P> {
         between_looks(sources.filter_map(|source| self.timeout_of(source)).min())
     }
 
-    /// The queue's own, or else the node's.
+    /// Returns the queue's consumer timeout, or else the node's. Returns `None` if the timeout is disabled.
     fn timeout_of(&self, source: Option<&Source>) -> Option<Duration> {
         let own = source.and_then(|source| source.timeout(&self.parts.vhost, self.cluster().meta().policies()));
         own.or(Some(self.parts.server.config.consumer_timeout)).filter(|timeout| !timeout.is_zero())

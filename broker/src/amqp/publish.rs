@@ -1,4 +1,4 @@
-//! `basic.publish`: checks, routing, submission, and the return of what cannot be routed.
+//! Handles `basic.publish`: validation, routing, submission to queues, and the return of unroutable messages.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,9 +28,9 @@ use crate::{
     routing::{Exchange, Named, Refusal, Right},
 };
 
-/// Why publishers are asked to wait.
+/// The `connection.blocked` reason when a queue's backlog is too large.
 const BEHIND: &str = "a queue has not caught up with what was published to it";
-/// The same in RabbitMQ's words.
+/// The `connection.blocked` reason for a memory alarm, the same as RabbitMQ's.
 pub(super) const LOW_ON_MEMORY: &str = "low on memory";
 const LOW_ON_DISK: &str = "low on disk";
 
@@ -38,7 +38,7 @@ const LOW_ON_DISK: &str = "low on disk";
 const GATHERED_BYTES: usize = 1024;
 const GATHERED_COPY_BYTES: usize = 128;
 
-/// A message that is accepted, with the queues that it goes to.
+/// A validated message and its target queues.
 #[derive(Debug)]
 pub(super) struct Routed {
     content: Content,
@@ -47,7 +47,8 @@ pub(super) struct Routed {
 }
 
 impl<P: Platform> Channel<P> {
-    /// `barrier`: the first one to begin after the publish had arrived.
+    /// Validates and routes a message, then submits it or adds it to the open transaction. `barrier` is the first
+    /// metadata barrier that starts after the publish arrived.
     pub(super) async fn publish(
         &mut self,
         publish: &Publish,
@@ -98,7 +99,7 @@ impl<P: Platform> Channel<P> {
     fn charge_transaction(&self, Routed { content, addressing, groups }: &mut Routed) -> Result<(), AmqpError> {
         let (budget, meta) = (&self.parts.server.intake.transactions, self.cluster().meta());
         let queues = groups.iter().map(|group| meta.queue_of(*group).map_or(0, |(name, _)| name.len()));
-        // A key counts twice: the header that names it is kept too.
+        // A CC or BCC key counts twice, because it is also kept in the header.
         let keys = addressing.copies.iter().map(|key| 2 * key.len());
         let names: usize = queues.chain(keys).map(|length| GATHERED_COPY_BYTES + length).sum();
         content.charge = Some(budget.charge(content.bytes() + GATHERED_BYTES + names));
@@ -135,14 +136,14 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Hands the message to its queues, or back to its publisher.
+    /// Submits the message to its queues. An unroutable mandatory message is returned to the publisher.
     pub(super) fn submit_routed(&mut self, publish: &Publish, Routed { mut content, addressing, mut groups }: Routed) {
         let (exchange, routing_key) = (publish.exchange.as_str(), publish.routing_key.as_str());
         self.count_publish(&groups, publish.mandatory);
         tamper::routed(self.cluster(), || self.full_name(exchange), routing_key, &addressing, &mut groups);
         tamper::published(self.cluster(), self.parts.server.config.frame_max, &mut groups, &mut content);
         if groups.is_empty() && publish.mandatory {
-            // Before its confirm, as the client expects.
+            // Clients expect `basic.return` before the confirm.
             self.give_back(publish, &content);
         }
         if addressing.is_republished && self.cluster().supports(level::REPUBLISHED) {
@@ -156,7 +157,7 @@ impl<P: Platform> Channel<P> {
             body: content.body,
         };
         self.copies += groups.len().saturating_sub(1);
-        // A publisher cannot wait for room on the way to a node that may never come back.
+        // Nack instead of blocking if the backlog is for an unreachable node, which may never come back.
         let (cluster, most) = (self.cluster(), self.parts.server.config.backlog_max);
         let overfull = |group: &mut GroupId| cluster.is_unreachable(*group) && cluster.backlog_bytes(*group) > most;
         let refused = groups.extract_if(.., overfull).count() > 0;
@@ -177,7 +178,7 @@ impl<P: Platform> Channel<P> {
             };
             let sequence = self.cluster().submit_copy(&fanout, group, operation);
             if sequence == 0 {
-                // Deleted this moment, as if it had been before.
+                // The queue was just deleted. Treat it as deleted before the publish.
                 continue;
             }
             operations.push((group, sequence));
@@ -196,7 +197,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Whether dead letters of the queue go by all keys that they came with.
+    /// Returns whether the queue routes dead letters by all their original routing keys, including BCC.
     fn routes_again(&self, group: GroupId) -> bool {
         let to = self.cluster().rules(group).and_then(|rules| rules.dead_letters);
         to.is_some_and(|to| to.routing_key.is_none()) && self.cluster().all_have(level::BLIND_COPIES)
@@ -215,13 +216,14 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// The queues that the message goes to, each once; `None` if there is no such exchange.
+    /// Returns the message's distinct target queues, or `None` if the exchange does not exist.
     ///
-    /// Unless [`Self::is_certain`] of all names, it is read behind a barrier: this node may be behind what the
-    /// publisher was told elsewhere, and would confirm a message that it keeps nowhere.
+    /// Waits for a metadata barrier first, unless [`Self::can_skip_barrier`] holds for every queue name. With stale
+    /// metadata, this node could miss a declaration made through another node and confirm a message that no queue
+    /// stored.
     ///
     /// # Errors
-    /// 403 if clients may not publish there.
+    /// 403 if the exchange is internal.
     async fn route(
         &mut self,
         publish: &Publish,
@@ -267,14 +269,16 @@ impl<P: Platform> Channel<P> {
         Ok(Some(self.living(publish, groups).await))
     }
 
-    /// Whether the name needs no barrier. A replicated queue is there, or its own log refuses the message. One that
-    /// lived on another node may have a successor of the same name by now; private names are never used again.
+    /// Returns whether a queue name can be resolved without a metadata barrier. A replicated queue either still exists
+    /// or refuses the message through its own log. A transient queue on another node may have been redeclared, unless
+    /// its name is private: private names are never reused.
     fn is_certain(&self, name: &str) -> bool {
         let found = self.named_queue(name);
         found.is_some_and(|group| !group.is_some_and(|group| self.cluster().is_foreign(group)) || is_private(name))
     }
 
-    /// The queue of that name, or that there is none; `None` if this node cannot tell without a barrier.
+    /// Looks up a queue locally. Returns `Some(None)` if it certainly does not exist, and `None` if a metadata barrier
+    /// is needed to know.
     fn named_queue(&self, name: &str) -> Option<Option<GroupId>> {
         let name = &self.full_name(name);
         let known = self.cluster().meta().queue(name).map(|queue| queue.group);
@@ -284,14 +288,14 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Leaves out queues of other nodes' clients that are gone, although the metadata has them still, if whoever
-    /// publishes wants to know.
+    /// For a mandatory publish, probes transient queues on other nodes and filters out those that are deleted but still
+    /// in the metadata.
     pub(super) async fn living(&mut self, publish: &Publish, mut groups: Vec<GroupId>) -> Vec<GroupId> {
         if !publish.mandatory {
             return groups;
         }
         for group in groups.clone() {
-            // It settles nothing. A count would be a use, and keep the queue from expiring.
+            // Probe with an empty settle. `Operation::Count` would count as a use and keep the queue from expiring.
             let probe = Operation::Settle { channel: self.parts.id, messages: Vec::new(), settle: Settle::Ack };
             if self.cluster().is_foreign(group)
                 && !self.cluster().is_unreachable(group)
@@ -304,7 +308,7 @@ impl<P: Platform> Channel<P> {
         groups
     }
 
-    /// Takes no more requests while the node is short of memory or disk.
+    /// Blocks the channel while the node is short of memory or disk space.
     pub(super) async fn wait_for_room(&mut self) {
         if self.cluster().backlog().is_exceeded() {
             let backlog = Rc::clone(self.cluster().backlog());
@@ -318,30 +322,30 @@ impl<P: Platform> Channel<P> {
             let server = Rc::clone(&self.parts.server);
             if shortage == Shortage::Memory && !server.short_of_memory.replace(true) {
                 let (taken, most) = (cluster.contents() >> 20, config.contents_max >> 20);
-                tracing::warn!("messages take {taken} MiB of memory, and may take {most}: publishers have to wait");
+                tracing::warn!("messages use {taken} MiB of memory (limit {most} MiB): publishers are blocked");
             }
             self.parts.blockade.stop(match shortage {
                 Shortage::Memory => LOW_ON_MEMORY,
                 Shortage::Disk => LOW_ON_DISK,
                 Shortage::Veto => "an older cluster of the same founders is there",
             });
-            // Some way below, or publishers would be stopped and let go for each message.
+            // Resume only well below the limit. Otherwise publishers would be blocked and unblocked for each message.
             self.meanwhile(async move { cluster.has_room(enough).await }).await;
             self.parts.blockade.go_on();
             if server.short_of_memory.replace(false) {
-                tracing::info!("messages take less memory again: publishers go on");
+                tracing::info!("message memory is below the limit again: publishers are unblocked");
             }
         }
     }
 
-    /// No request is taken until the queue has caught up.
+    /// Stops handling requests until the queue has caught up with its backlog.
     fn stop_for(&mut self, group: GroupId) {
         if self.backlogged.replace(group).is_none() {
             self.parts.blockade.stop(BEHIND);
         }
     }
 
-    /// Takes requests again, if none were taken.
+    /// Resumes handling requests if the channel was paused by a backlog.
     pub(super) fn go_on(&mut self) {
         let stopped = self.backlogged.take().is_some();
         if stopped && !self.cluster().platform().sabotaged(Sabotage::UnblockedSwallowed) {
@@ -349,7 +353,7 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// The next request in the inbox.
+    /// Takes the next request from the inbox.
     pub(super) fn next_request(&self) -> Option<(u64, Request)> {
         let inbox = &self.parts.inbox;
         inbox.pop().map(|first| tamper::taken(self.cluster().platform(), inbox, first))

@@ -1,4 +1,4 @@
-//! `basic.ack`, `nack`, `reject` and `recover`.
+//! Handles `basic.ack`, `nack`, `reject` and `recover`.
 
 use std::{mem, time::Duration};
 
@@ -15,10 +15,10 @@ use crate::{
     queue::{Operation, Settle},
 };
 
-/// How long a get waits for the dead letters of the same channel.
+/// How long a `basic.get` waits for messages rejected on the same channel to reach their dead-letter queues.
 const LETTERS_PATIENCE: Duration = Duration::from_millis(100);
 
-/// How long the end of a binding or an exchange waits for dead letters on their way through it.
+/// How long an unbind or exchange deletion waits for pending dead letters to be routed through the exchange.
 const PASSAGE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl<P: Platform> Channel<P> {
@@ -31,7 +31,7 @@ impl<P: Platform> Channel<P> {
         self.settle(
             nack.delivery_tag,
             nack.multiple,
-            // Not processed, but no failure either.
+            // A nack requeues the message without counting a failed delivery.
             if nack.requeue && !self.cluster().platform().sabotaged(Sabotage::NackDrops) {
                 Settle::Release
             } else {
@@ -45,12 +45,12 @@ impl<P: Platform> Channel<P> {
         self.settle(reject.delivery_tag, false, settle)
     }
 
-    /// Requeues everything that the channel holds.
+    /// Requeues all unacked deliveries of the channel.
     pub(super) fn recover(&mut self, requeue: bool) -> Result<(), AmqpError> {
         if !requeue {
             return Err(AmqpError::new(ReplyCode::NotImplemented, "requeue=false"));
         }
-        // That is no part of a transaction.
+        // `basic.recover` takes effect at once, even inside a transaction.
         if let Ok(all) = self.unacked.take(0, true) {
             self.settle_taken(all, Settle::Release);
         }
@@ -84,7 +84,7 @@ impl<P: Platform> Channel<P> {
         self.settle_taken(taken, settle);
     }
 
-    /// Settles what was taken out of the channel's deliveries.
+    /// Submits settle operations for deliveries that were removed from the unacked set.
     pub(super) fn settle_taken(&mut self, taken: Taken, settle: Settle) {
         self.end_turns(taken.consumers());
         let next = Sabotage::SettleNextChannel.strikes(self.cluster().platform(), taken.last(), 20);
@@ -92,7 +92,7 @@ impl<P: Platform> Channel<P> {
             let channel = self.parts.id + u64::from(next);
             let sequence = self.cluster().submit(group, Operation::Settle { channel, messages, settle });
             self.settling.insert(group, sequence);
-            // What comes back may be one too many, or have come back too often.
+            // A requeue can also dead-letter a message, through the length limit or the delivery limit.
             if settle != Settle::Ack {
                 self.given_up.insert(group, sequence);
             }
@@ -103,8 +103,8 @@ impl<P: Platform> Channel<P> {
         self.share_room();
     }
 
-    /// Waits until what the client has settled is settled for good: whoever is told that its channel is closed may
-    /// count on it.
+    /// Waits until the channel's settles are applied, so that they are final when the client receives `close-ok`. Fails
+    /// after `SETTLE_TIMEOUT`.
     pub(super) async fn settled(&self) -> Result<(), AmqpError> {
         let cluster = self.cluster();
         let all = async {
@@ -125,8 +125,9 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Before `exchange` loses a binding, or goes: what was given up until now is routed as things were then, as in
-    /// RabbitMQ, where that is one step. A target that takes nothing holds the change up for a while only.
+    /// Waits for pending dead letters to pass through `exchange` before it is unbound or deleted. They then use the old
+    /// bindings, as in RabbitMQ, where dead-lettering is a single step. A blocked target delays the change by at most
+    /// `DEAD_LETTER_FLUSH_TIMEOUT`.
     pub(super) async fn let_letters_pass(&mut self, exchange: &str) {
         let (cluster, given_up) = (self.cluster().clone(), self.given_up.clone());
         let passed = async {
@@ -145,14 +146,14 @@ impl<P: Platform> Channel<P> {
         .await;
     }
 
-    /// Whether this channel has lately given up messages of other queues, which may be on their way to this one.
+    /// Returns whether this channel recently rejected messages from other queues that may be dead-lettered to `group`.
     pub(super) fn expects_letters_in(&self, group: GroupId) -> bool {
         let forwards = |from: &GroupId| self.cluster().rules(*from).is_some_and(|rules| rules.dead_letters.is_some());
         self.given_up.keys().any(|from| *from != group && forwards(from))
     }
 
-    /// Waits a moment until what this channel has rejected is where dead letters go; whether there was anything to
-    /// wait for.
+    /// Waits briefly for messages rejected on this channel to reach their dead-letter queues. Returns false if there
+    /// were none.
     pub(super) async fn letters_arrived(&mut self) -> bool {
         let given_up = mem::take(&mut self.given_up);
         if given_up.is_empty() {

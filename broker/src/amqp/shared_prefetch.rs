@@ -1,10 +1,10 @@
-//! A prefetch that all consumers of a channel share (`basic.qos` with `global`).
+//! A prefetch limit shared by all consumers of a channel (`basic.qos` with `global`).
 //!
-//! Their queues know nothing of each other, and each hands out as much as the shared limit allows. What is too much
-//! goes back, for others to take. What was on its way behind that follows it, or the client would get it first.
+//! Queues are independent, so each delivers up to the whole shared limit. The channel returns excess deliveries to
+//! their queue for other consumers. Later deliveries already in flight are returned too, to preserve order.
 //!
-//! From then on the consumers take turns: one that had no room, or has just had its share, is held back in its queue
-//! until it is offered some again.
+//! From then on, consumers are served round-robin. A consumer that hit the limit or has just used its share is paused
+//! in its queue until it is offered credit again.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -21,40 +21,40 @@ use crate::{
     queue::{Delivery, MessageNumber, Operation, Settle},
 };
 
-/// Room that is offered to a consumer is kept for it for so long; its queue may be without a leader.
+/// How long offered credit stays reserved for a consumer. The offer expires because the queue may have no leader.
 const OFFER_MAX: Duration = Duration::from_millis(500);
 
-/// What its queue lets a consumer hold, as long as others of its channel have the rest.
+/// The part of the channel's shared prefetch limit that a consumer may currently use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Share {
-    /// As much as the limit allows.
+    /// The consumer may use the whole limit.
     Full,
     Part(u32),
-    /// Nothing more, until its turn comes.
+    /// The consumer gets no deliveries until it is offered credit again.
     Held,
 }
 
-/// How the consumers of a channel share their limit.
+/// The state for dividing a channel's shared prefetch limit among its consumers.
 #[derive(Default)]
 pub(super) struct Sharing {
-    /// What each queue is about to get back.
+    /// The deliveries that are being returned to each queue.
     declined: BTreeMap<GroupId, Declined>,
-    /// Consumers that are held back, in the order of their turns.
+    /// The ids of paused consumers, in the order in which they will be offered credit.
     waiting: VecDeque<u64>,
     offers: Vec<Offer>,
-    /// A queue has answered an offer, or never will: what it had for the consumer comes right behind that.
+    /// Set when a queue has applied an offer or never will. Any deliveries for the offer directly follow its outcome.
     answered: bool,
 }
 
-/// Messages that are on their way back to their queue.
+/// Messages that are being returned to their queue without having reached the client.
 #[derive(Debug, Default)]
 struct Declined {
     messages: BTreeSet<MessageNumber>,
-    /// The same by the operations that take them there, in order.
+    /// The sequence number of the operation that returns each message, in submission order.
     operations: VecDeque<(u64, MessageNumber)>,
 }
 
-/// Room for a consumer whose queue has not answered yet.
+/// Credit reserved for a consumer until its queue applies the new limit.
 struct Offer {
     group: GroupId,
     sequence: u64,
@@ -76,13 +76,14 @@ impl Declined {
 }
 
 impl Sharing {
-    /// Whether the message was handed out before its queue had an earlier one back, which the client is to get first.
+    /// Returns whether delivering `message` would overtake an earlier message that is still being returned to the
+    /// queue.
     pub(super) fn overtakes(&self, group: GroupId, message: MessageNumber) -> bool {
         let first = self.declined.get(&group).and_then(|declined| declined.messages.first());
         first.is_some_and(|first| *first < message)
     }
 
-    /// The queue has done what the channel asked for, up to this operation.
+    /// Records that the queue has applied this channel's operations up to `sequence`.
     pub(super) fn done(&mut self, group: GroupId, sequence: u64) {
         if let Some(declined) = self.declined.get_mut(&group) {
             declined.done(sequence);
@@ -95,22 +96,22 @@ impl Sharing {
         self.answered |= self.offers.len() < before;
     }
 
-    /// The queue is gone, or has taken back what the channel held.
+    /// Drops the state for a queue that was deleted or has revoked the channel's deliveries.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.declined.remove(&group);
         self.offers.retain(|offer| offer.group != group);
-        // Room that was kept for it, or taken by its messages, is for the others now.
+        // Credit that this queue reserved or used can now go to other consumers.
         self.answered = true;
     }
 }
 
 impl<P: Platform> Channel<P> {
-    /// Whether the shared limit allows one more delivery.
+    /// Returns whether the shared prefetch limit allows one more delivery.
     pub(super) fn has_shared_credit(&self) -> bool {
         self.room() > 0
     }
 
-    /// How many more deliveries the shared limit allows.
+    /// Returns how many more deliveries the shared prefetch limit allows.
     fn room(&self) -> u32 {
         match self.prefetch_shared {
             0 => u32::MAX,
@@ -118,10 +119,10 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// A message came for which the shared limit has no room, or which another one is to come before.
+    /// Returns a delivery to its queue because it exceeds the shared prefetch limit or would arrive out of order.
     pub(super) fn decline(&mut self, group: GroupId, id: u64, delivery: Delivery) {
         if !self.may_use(group, level::HELD) {
-            // Older nodes know no consumer that is held back.
+            // Older nodes cannot pause a consumer, so park the delivery on this channel instead.
             self.parked.push_back((group, id, delivery));
             return;
         }
@@ -134,13 +135,14 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Whether the queue's replicas understand `level`. Once messages are on their way back, those behind them must
-    /// follow, also if a node has joined whose level is not known yet: parked, they would be tried again without end.
+    /// Returns whether operations of feature `level` may be sent to the queue. Stays true while messages are being
+    /// returned, even if a node of unknown level has joined. Later messages must be returned too: if parked, they would
+    /// be retried forever.
     fn may_use(&self, group: GroupId, level: u32) -> bool {
         self.sharing.declined.contains_key(&group) || self.cluster().all_have(level)
     }
 
-    /// Nothing more is for this consumer until its turn comes.
+    /// Pauses deliveries to a consumer until it is offered credit again.
     fn hold_back(&mut self, id: u64) {
         let Some(consumer) = self.consumers.get_mut(&id).filter(|it| it.share != Share::Held && !it.ending) else {
             return;
@@ -150,27 +152,26 @@ impl<P: Platform> Channel<P> {
         self.sharing.waiting.push_back(id);
     }
 
-    /// The client is about to settle what came through these consumers. Where others wait for room, they have had their
-    /// turn.
+    /// Pauses `consumers` if other consumers are waiting for credit. Called just before their deliveries are settled.
     pub(super) fn end_turns(&mut self, consumers: impl IntoIterator<Item = u64>) {
         if !self.sharing.waiting.is_empty() {
             consumers.into_iter().for_each(|id| self.hold_back(id));
         }
     }
 
-    /// Until when room is kept for consumers whose queues have not answered.
+    /// Returns the earliest expiry time of the outstanding credit offers.
     pub(super) fn offered_until(&self) -> Option<Duration> {
         self.sharing.offers.iter().map(|offer| offer.until).min()
     }
 
-    /// Goes on once all is known that queues had to say to an offer.
+    /// Distributes unused credit if a queue has responded to an offer. Call this after handling the queue's deliveries.
     pub(super) fn share_what_is_left(&mut self) {
         if std::mem::take(&mut self.sharing.answered) {
             self.share_room();
         }
     }
 
-    /// Lets the consumers have what the shared limit has room for by now, each in its turn.
+    /// Distributes the free credit of the shared prefetch limit among the consumers, round-robin.
     pub(super) fn share_room(&mut self) {
         while self.has_shared_credit()
             && let Some((group, id, delivery)) = self.parked.pop_front()
@@ -209,14 +210,14 @@ impl<P: Platform> Channel<P> {
         }
     }
 
-    /// Lets a consumer hold so many messages, if its own limit allows it and it had less. Gives the operation's number
-    /// and what it may hold.
+    /// Raises a consumer's limit in its queue to `wanted`, capped by its prefetch limit. Returns the operation's
+    /// sequence number and the new limit, or `None` if nothing was submitted.
     fn allow(&mut self, id: u64, wanted: u32) -> Option<(u64, u32)> {
         let consumer = self.consumers.get_mut(&id).filter(|it| !it.ending)?;
         let own = match consumer.credit {
             Credit::Full => consumer.prefetch,
             Credit::Reduced(left) => Some(left),
-            // It is attached again once its client has settled more.
+            // The consumer is detached. It is reattached when the client settles more deliveries.
             Credit::Withheld => {
                 consumer.share = Share::Full;
                 return None;
@@ -233,14 +234,14 @@ impl<P: Platform> Channel<P> {
         Some((self.parts.server.cluster.submit(consumer.group, operation), allowed))
     }
 
-    /// The message was not sent to the client. Gives the operation's number.
+    /// Requeues a message that was never sent to the client. Returns the operation's sequence number.
     fn give_back_unseen(&self, group: GroupId, message: MessageNumber) -> u64 {
         let settle = if self.may_use(group, level::UNSEEN) { Settle::Unseen } else { Settle::Release };
         let (channel, messages) = (self.parts.id, vec![message]);
         self.cluster().submit(group, Operation::Settle { channel, messages, settle })
     }
 
-    /// Gives back what waited for consumers that are gone.
+    /// Requeues the parked deliveries of the consumers for which `gone` returns true.
     pub(super) fn release_parked(&mut self, gone: impl Fn(u64) -> bool) {
         let (given_back, kept): (VecDeque<_>, _) =
             std::mem::take(&mut self.parked).into_iter().partition(|(_, id, _)| gone(*id));

@@ -1,28 +1,28 @@
-//! How much a node's clients have done, for whoever draws it over time.
+//! Counters of client activity on a node, for metrics and rate charts.
 
 use std::cell::Cell;
 
 use crate::seats::Seats;
 
-/// What is counted. Messages, unless it says something else.
+/// Identifies a counter. The unit is messages unless the name says otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Counted {
     Received,
-    /// On a channel with confirms.
+    /// Messages received on channels in confirm mode.
     ReceivedConfirm,
     Confirmed,
-    /// Copies that went to queues.
+    /// Message copies routed to queues.
     Routed,
-    /// There was no queue for it, and its publisher did not want it back.
+    /// Unroutable messages dropped because `mandatory` was not set.
     Dropped,
     Returned,
-    /// In any of the next four ways.
+    /// All deliveries, to consumers or by `basic.get`, in either ack mode.
     Delivered,
     ConsumedManualAck,
     ConsumedAutoAck,
     GotManualAck,
     GotAutoAck,
-    /// `basic.get` that found the queue empty.
+    /// `basic.get` calls that found the queue empty.
     GotNothing,
     Redelivered,
     Acked,
@@ -34,7 +34,7 @@ const KINDS: usize = Counted::QueuesDeclared as usize + 1;
 
 pub(crate) struct Tally {
     counts: [Cell<u64>; KINDS],
-    /// Channels that have published something.
+    /// Counts the open channels that have published at least once.
     pub(super) publishers: Seats,
 }
 

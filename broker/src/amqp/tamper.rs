@@ -1,4 +1,4 @@
-//! Planted bugs of what goes over a channel. Each is asked for by name; without, nothing is touched.
+//! Planted bugs in routing, publishing and confirms. Each function has no effect unless its bug is enabled by name.
 
 use amq_protocol::protocol::basic;
 
@@ -16,7 +16,7 @@ use crate::{
     routing::{Binding, Destination, ExchangeKind, FullName},
 };
 
-/// Spoils where an exchange sends a message. `exchange` tells its full name.
+/// Applies planted routing bugs to the target queues in `groups`. `exchange` returns the exchange's full name.
 pub(super) fn routed<P: Platform>(
     cluster: &Cluster<P>,
     exchange: impl Fn() -> FullName,
@@ -58,7 +58,7 @@ pub(super) fn routed<P: Platform>(
     groups.dedup();
 }
 
-/// Spoils where a publish goes, and its body.
+/// Applies planted bugs that change a publish's target queues or corrupt its body.
 pub(super) fn published<P: Platform>(
     cluster: &Cluster<P>,
     frame_max: u32,
@@ -81,12 +81,12 @@ pub(super) fn published<P: Platform>(
     }
 }
 
-/// Spoils for how long a message waits.
+/// Returns a message's delay, or 0 under the planted bug `DelayIgnored`.
 pub(super) fn delayed<P: Platform>(platform: &P, delay: u64) -> u64 {
     if platform.sabotaged(Sabotage::DelayIgnored) { 0 } else { delay }
 }
 
-/// The request to serve next: now and then a publish lets the one behind it go first.
+/// Returns the next request to handle. The planted bug `RequestsSwapped` occasionally swaps two consecutive publishes.
 pub(super) fn taken<P: Platform>(platform: &P, inbox: &Inbox, first: (u64, Request)) -> (u64, Request) {
     if !platform.sabotaged(Sabotage::RequestsSwapped) || !platform.random().is_multiple_of(50) {
         return first;
@@ -103,8 +103,8 @@ pub(super) fn taken<P: Platform>(platform: &P, inbox: &Inbox, first: (u64, Reque
     }
 }
 
-/// What is sent for a confirm, and to how many channels further on; `None` for one that is kept back. `latest` is the
-/// last publish.
+/// Applies planted bugs to a confirm. Returns the method to send and an offset to add to the channel number, or `None`
+/// to drop the confirm. `latest` is the tag of the last publish.
 pub(super) fn confirmed<P: Platform>(
     platform: &P,
     confirm: &Confirm,
@@ -123,8 +123,8 @@ pub(super) fn confirmed<P: Platform>(
 }
 
 impl<P: Platform> Channel<P> {
-    /// Before a channel takes requests again that had to wait: confirms the publishes among them, up to a request that
-    /// is none, and keeps nothing of them.
+    /// Planted bug `BlockedDropped`: when a blocked channel resumes, confirms and discards the publishes at the front
+    /// of its inbox.
     pub(super) fn drop_waiting(&mut self) {
         if self.backlogged.is_none() || !self.cluster().platform().sabotaged(Sabotage::BlockedDropped) {
             return;

@@ -1,10 +1,10 @@
-//! `tx.*`: publishes and settles that wait for the client's word.
+//! Transactions (`tx.*`): publishes and settles are buffered until the client commits.
 //!
-//! As in RabbitMQ, a commit is atomic for each queue's order and not over several queues: who crashes in the middle of
-//! one leaves a part of it. It is answered once every queue has what was published to it and settled there.
+//! As in RabbitMQ, a commit keeps the order within each queue but is not atomic across queues: a crash during a commit
+//! can leave it partly applied. `tx.commit-ok` is sent once every queue has applied its publishes and settles.
 //!
-//! A publish is checked and routed when it arrives, also as in RabbitMQ. So one that is refused ends the channel before
-//! anything of its transaction has taken effect, and bindings that change before the commit change nothing.
+//! Also as in RabbitMQ, a publish is validated and routed on arrival. A refused publish therefore closes the channel
+//! before the transaction has any effect, and later binding changes do not affect routing.
 
 use amq_protocol::protocol::{AMQPClass, basic::Publish, tx};
 
@@ -20,11 +20,11 @@ use crate::{
     routing::MetaState,
 };
 
-/// What a transactional channel has gathered.
+/// The publishes and settles buffered in an open transaction.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
     publishes: Vec<Gathered>,
-    /// With their delivery tags.
+    /// Buffered settles, each with the delivery tags that it covers.
     settles: Vec<(Vec<u64>, Settle)>,
 }
 
@@ -32,9 +32,10 @@ pub(super) struct Transaction {
 #[derive(Debug)]
 struct Gathered {
     publish: Publish,
-    /// Of its queues, only those that the metadata does not know are left in here.
+    /// The routed message. Its `groups` holds only the target queues that are not in the metadata.
     routed: Routed,
-    /// The others, by name: one may be deleted and declared again before the commit.
+    /// The target queues that are in the metadata. They are kept by name, because a queue may be deleted and redeclared
+    /// before the commit.
     queues: Vec<String>,
 }
 
@@ -46,7 +47,7 @@ impl Transaction {
     }
 
     pub(super) fn settle(&mut self, tags: Vec<u64>, settle: Settle) {
-        // A settle of all deliveries can cover none, and can be repeated without end.
+        // Skip settles that cover no deliveries. A client could repeat them and grow the buffer without bound.
         if !tags.is_empty() {
             self.settles.push((tags, settle));
         }
@@ -88,19 +89,20 @@ impl<P: Platform> Channel<P> {
 
     async fn commit(&mut self) -> Result<(), AmqpError> {
         let Transaction { publishes, settles, .. } = self.transaction.take().unwrap_or_default();
-        // They are counted as those of a confirming channel are, and the client is told once.
+        // Reuse confirm tracking to await the publishes. The client receives only `tx.commit-ok`.
         self.confirms = Some(Confirms::default());
         self.committing = true;
         let result = self.publish_all(publishes).await;
         self.committing = false;
         self.confirms = None;
         self.transaction = Some(Transaction::default());
-        // The channel ends with an error, and must not leave its connection blocked.
+        // An error closes the channel, which must not leave its connection blocked.
         result.inspect_err(|_| self.go_on())?;
         for (tags, settle) in settles {
             self.settle_tags(&tags, settle);
         }
-        // The client takes its acks for final once it has the answer. That may take as long as publishes may.
+        // The client treats its acks as final after `tx.commit-ok`, so wait until they are applied. As for publishes,
+        // there is no timeout.
         let (cluster, settling) = (self.cluster().clone(), self.settling.clone());
         self.meanwhile(async move {
             for (group, sequence) in settling {
@@ -112,7 +114,7 @@ impl<P: Platform> Channel<P> {
     }
 
     async fn publish_all(&mut self, publishes: Vec<Gathered>) -> Result<(), AmqpError> {
-        // A queue that seems gone, or lives on another node alone, may have a successor that is not known here yet.
+        // Catch up if a target is missing or is a transient queue on another node, because it may have been redeclared.
         let cluster = self.cluster().clone();
         let is_certain =
             |name: &String| cluster.meta().queue(name).is_some_and(|queue| !cluster.is_foreign(queue.group));

@@ -1,4 +1,4 @@
-//! What a channel has delivered and its client has not settled yet.
+//! Tracks the deliveries on a channel that the client has not settled yet.
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -7,47 +7,47 @@ use std::{
 
 use crate::{platform::GroupId, queue::MessageNumber};
 
-/// Deliveries by tag. Tags run from 1 in the order of delivery.
+/// A channel's unacked deliveries, by delivery tag. Tags start at 1 and follow delivery order.
 #[derive(Debug, Default)]
 pub(super) struct Unacked {
     last: u64,
     held: BTreeMap<u64, Held>,
-    /// The same, by message: a delivery that the cluster repeats is recognised.
+    /// The unacked deliveries by queue and message number, used to detect deliveries that the cluster repeats.
     messages: BTreeSet<(GroupId, MessageNumber)>,
-    /// Tags whose messages the cluster took back, with their consumers. The client cannot know, so settling them is no
-    /// error.
+    /// The tags of deliveries that the cluster revoked, with their consumer ids. The client is not notified of a
+    /// revocation, so settling these tags is not an error.
     revoked: BTreeMap<u64, Option<u64>>,
-    /// Tags that an open transaction has settled. They stay where they are until it ends, for the cluster may take
-    /// their messages back meanwhile, or repeat them.
+    /// Tags settled in the open transaction. They stay tracked until it ends, because the cluster may revoke or repeat
+    /// their deliveries meanwhile.
     reserved: BTreeSet<u64>,
-    /// How many of the revoked ones came through consumers.
+    /// The number of revoked deliveries that went to consumers rather than to `basic.get`.
     revoked_consumed: u32,
-    /// How many of the held ones came through consumers, and through each.
+    /// The number of unacked deliveries that went to consumers rather than to `basic.get`.
     consumed: u32,
     by_consumer: BTreeMap<u64, u32>,
-    /// The times of the last look at how old the held ones are, and of the next.
+    /// The time of the last consumer timeout check, as the sum of all check intervals.
     looked: Duration,
     next_look: Duration,
-    /// A planted bug: what the cluster takes back stays among `messages`.
+    /// Planted bug: revoked deliveries stay in `messages`, so their redeliveries look like duplicates.
     pub(super) keeps_revoked: bool,
 }
 
-/// Deliveries that were taken out to be settled, by tag.
+/// Deliveries removed from the unacked set to be settled, by tag.
 #[derive(Debug, Default)]
 pub(super) struct Taken(BTreeMap<u64, Held>);
 
 impl Taken {
-    /// The highest tag; 0 if there is none.
+    /// Returns the highest delivery tag, or 0 if there is none.
     pub(super) fn last(&self) -> u64 {
         self.0.last_key_value().map_or(0, |(tag, _)| *tag)
     }
 
-    /// The consumers that they came through.
+    /// Returns the consumer id of each delivery that went to a consumer.
     pub(super) fn consumers(&self) -> impl Iterator<Item = u64> {
         self.0.values().filter_map(|held| held.consumer)
     }
 
-    /// The messages by queue, in the order of delivery.
+    /// Groups the messages by queue, in delivery order.
     pub(super) fn by_queue(self) -> Settled {
         let mut settled = Settled::new();
         for Held { group, number, .. } in self.0.into_values() {
@@ -61,27 +61,27 @@ impl Taken {
 struct Held {
     group: GroupId,
     number: MessageNumber,
-    /// `None`: it was got.
+    /// The consumer id, or `None` for a `basic.get`.
     consumer: Option<u64>,
-    /// The first look after it was delivered.
+    /// The time of the first consumer timeout check after the delivery.
     since: Duration,
 }
 
 /// Messages to settle, by queue, in the order of delivery.
 pub(super) type Settled = BTreeMap<GroupId, Vec<MessageNumber>>;
 
-/// The client settled something it does not hold.
+/// The client settled a delivery tag that is not outstanding.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct UnknownTag;
 
 impl Unacked {
-    /// The tag for a delivery that needs no ack.
+    /// Allocates a delivery tag without tracking it, for a delivery that needs no ack.
     pub(super) fn next_tag(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
-    /// The tag for a delivery that the client must settle, to `consumer` or to a get.
+    /// Records a delivery that the client must settle, and returns its tag. `consumer` is `None` for a `basic.get`.
     pub(super) fn hold(&mut self, group: GroupId, number: MessageNumber, consumer: Option<u64>) -> u64 {
         let tag = self.next_tag();
         let since = self.next_look;
@@ -94,15 +94,15 @@ impl Unacked {
         tag
     }
 
-    /// The next look comes so long after the last one.
+    /// Schedules the next consumer timeout check for `interval` after the last check.
     pub(super) fn look_after(&mut self, between: Duration) {
         self.next_look = self.looked + between;
-        // Those that waited for a later look, which does not come now.
+        // If the check moved earlier, update the deliveries that were stamped with the old time.
         let next = self.next_look;
         self.held.values_mut().rev().take_while(|held| held.since > next).for_each(|held| held.since = next);
     }
 
-    /// How long the oldest delivery of each queue has been held, at least.
+    /// Advances to the scheduled check. Returns a lower bound on the age of each queue's oldest unacked delivery.
     pub(super) fn look(&mut self) -> BTreeMap<GroupId, Duration> {
         self.looked = self.next_look;
         let mut ages = BTreeMap::new();
@@ -112,17 +112,17 @@ impl Unacked {
         ages
     }
 
-    /// How many deliveries are not settled.
+    /// Returns the number of unacked deliveries.
     pub(super) fn count(&self) -> usize {
         self.held.len()
     }
 
-    /// How many messages the client believes to hold through consumers: also those that the cluster took back.
+    /// Returns the number of unacked consumer deliveries as the client sees them, including revoked deliveries.
     pub(super) fn consumed(&self) -> u32 {
         self.consumed + self.revoked_consumed
     }
 
-    /// How many deliveries that are not settled one consumer has.
+    /// Returns the number of unacked deliveries of one consumer.
     pub(super) fn consumed_by(&self, consumer: u64) -> u32 {
         self.by_consumer.get(&consumer).copied().unwrap_or(0)
     }
@@ -131,25 +131,25 @@ impl Unacked {
         self.messages.contains(&(group, number))
     }
 
-    /// The same for whichever queue: a planted bug.
+    /// Returns whether a message with this number is unacked in any queue. Used only by a planted bug.
     pub(super) fn holds_any(&self, number: MessageNumber) -> bool {
         self.messages.iter().any(|(_, held)| *held == number)
     }
 
-    /// Takes out `tag`, or with `multiple` everything up to `tag` (all, if it is 0).
+    /// Removes the delivery `tag`, or with `multiple` all deliveries up to `tag` (all of them if `tag` is 0).
     ///
     /// # Errors
-    /// If `tag` is not held, as RabbitMQ does: nothing is taken then.
+    /// Fails without removing anything if `tag` is not outstanding, as in RabbitMQ.
     pub(super) fn take(&mut self, tag: u64, multiple: bool) -> Result<Taken, UnknownTag> {
         let tags = self.covered(tag, multiple)?;
         Ok(self.take_tags(&tags))
     }
 
-    /// The same tags, for [`Self::take_tags`] when their transaction is committed. They cannot be settled again, unless
-    /// it is rolled back.
+    /// Reserves and returns the tags that a transactional settle covers, for [`Self::take_tags`] on commit. They cannot
+    /// be settled again unless the transaction is rolled back.
     ///
     /// # Errors
-    /// As [`Self::take`].
+    /// Fails if `tag` is not outstanding.
     pub(super) fn reserve(&mut self, tag: u64, multiple: bool) -> Result<Vec<u64>, UnknownTag> {
         let tags = self.covered(tag, multiple)?;
         self.reserved.extend(&tags);
@@ -160,10 +160,10 @@ impl Unacked {
         self.reserved.clear();
     }
 
-    /// The same tags, for [`Self::take_tags`] at once.
+    /// Returns the tags that a settle of `tag` covers, without removing them.
     ///
     /// # Errors
-    /// As [`Self::take`].
+    /// Fails if `tag` is not outstanding.
     pub(super) fn covered(&self, tag: u64, multiple: bool) -> Result<Vec<u64>, UnknownTag> {
         let is_free = |tag: &u64| !self.reserved.contains(tag);
         let known = |tag| is_free(&tag) && (self.held.contains_key(&tag) || self.revoked.contains_key(&tag));
@@ -177,7 +177,7 @@ impl Unacked {
         Ok(held.chain(self.revoked.range(first..=last).map(|(tag, _)| *tag)).filter(is_free).collect())
     }
 
-    /// Takes out those of `tags` whose messages the channel still has, and forgets the others.
+    /// Removes `tags` and returns their deliveries, except those that were revoked.
     pub(super) fn take_tags(&mut self, tags: &[u64]) -> Taken {
         let mut taken = Taken::default();
         for &tag in tags {
@@ -194,8 +194,9 @@ impl Unacked {
         taken
     }
 
-    /// Forgets what was delivered from `group`: it will go to someone else, or is gone with its queue. Only in the
-    /// first case it counts until the client settles it: one that hears that the queue is gone may never do so.
+    /// Marks all deliveries from `group` as revoked, because they were requeued or the queue was deleted (`is_gone`).
+    /// Requeued deliveries count against the prefetch limit until the client settles them. Deliveries from a deleted
+    /// queue do not, because the client may never settle them.
     pub(super) fn revoke(&mut self, group: GroupId, is_gone: bool) {
         let keeps_revoked = self.keeps_revoked;
         let Self { held, messages, revoked, revoked_consumed, consumed, by_consumer, .. } = self;
@@ -217,21 +218,21 @@ impl Unacked {
         });
     }
 
-    /// The consumer `old` goes on as `new`, with what its client still believes to hold.
+    /// Transfers the revoked deliveries of consumer id `old` to `new`.
     pub(super) fn renumber(&mut self, old: u64, new: u64) {
         for consumer in self.revoked.values_mut().filter(|consumer| **consumer == Some(old)) {
             *consumer = Some(new);
         }
     }
 
-    /// How many messages `consumer`'s client still believes to hold, although the cluster took them back.
+    /// Returns the number of the consumer's revoked deliveries that the client has not settled yet.
     pub(super) fn revoked_of(&self, consumer: u64) -> u32 {
         let count = self.revoked.values().filter(|of| **of == Some(consumer)).count();
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 }
 
-/// One less is held through `consumer`.
+/// Decrements the consumer's count of unacked deliveries.
 fn give_back(by_consumer: &mut BTreeMap<u64, u32>, consumer: u64) {
     if let Entry::Occupied(mut held) = by_consumer.entry(consumer) {
         *held.get_mut() -= 1;
@@ -256,7 +257,7 @@ mod tests {
         unacked.take(tag, multiple).map(Taken::by_queue)
     }
 
-    /// Tags 1 to 4, of messages 11 to 14 in alternating queues.
+    /// Returns four unacked deliveries: tags 1 to 4 for messages 11 to 14, in alternating queues.
     fn four() -> Unacked {
         let mut unacked = Unacked::default();
         for (group, number) in [(QUEUE, 11), (OTHER, 12), (QUEUE, 13), (OTHER, 14)] {
@@ -312,7 +313,7 @@ mod tests {
         assert_eq!(unacked.reserve(3, true), Ok(vec![3]));
         assert!(unacked.holds(QUEUE, MessageNumber(11)), "a repeated delivery is still recognised");
         assert_eq!(take(&mut unacked, 0, true), Ok(Settled::from([(OTHER, numbers(&[14]))])));
-        // What the cluster takes back meanwhile is not held again after a rollback, but may still be settled.
+        // A delivery revoked during the transaction stays revoked after a rollback, but its tag can still be settled.
         unacked.revoke(QUEUE, false);
         unacked.roll_back();
         assert!(!unacked.holds(QUEUE, MessageNumber(11)));

@@ -1,4 +1,4 @@
-//! A dead letter as it goes to its next queue, with its story in `x-death`, as RabbitMQ 4 writes it.
+//! Prepares a dead letter for forwarding, and records its history in the `x-death` header as RabbitMQ 4 does.
 //!
 //! An `x-death` header that a client publishes is delivered unchanged, but is not interpreted: the first dead-lettering
 //! replaces it.
@@ -23,21 +23,21 @@ pub(super) const DEATHS: &str = "x-death";
 /// Marks a stored message whose `x-death` came from its publisher. Consumers do not see this header.
 pub(super) const REPUBLISHED: &str = "x-warren-republished";
 
-/// A message for the next queue, and where it has been.
+/// A message that is ready to be routed to its next queue, with its dead-letter history.
 pub(super) struct Forwarded {
     pub(super) message: Message,
-    /// Whose bindings it follows.
+    /// The exchange to route the message through.
     pub(super) exchange: String,
-    /// Every key that it is routed by.
+    /// All routing keys of the message, including CC and BCC.
     pub(super) routing_keys: Vec<String>,
-    /// How long it lives in the next queue, in milliseconds.
+    /// The message's TTL in the next queue, in milliseconds.
     pub(super) ttl: Option<u64>,
     deaths: Vec<FieldTable>,
     rejected: bool,
 }
 
-/// What becomes of `letter`, which `queue` gave up at `seconds` since the Unix epoch. `None` if its properties cannot
-/// be read, which they could when it was published.
+/// Builds the message to forward for `letter`, which `queue` dead-lettered at `seconds` since the Unix epoch. Returns
+/// `None` if the properties do not parse, although they were validated on publish.
 pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, seconds: u64) -> Option<Forwarded> {
     let DeadLetter { message, reason, .. } = letter;
     let properties = codec::decode_properties(&message.properties).ok()?;
@@ -70,7 +70,7 @@ pub(super) fn forward(letter: &DeadLetter, queue: &str, to: &DeadLetters, second
     if let Some(expiration) = properties.expiration() {
         death.insert("original-expiration".into(), string(expiration.as_str()));
     }
-    // The same queue for the same reason is one entry, the latest at the front.
+    // Keep one entry per queue and reason, with the most recent first.
     let earlier = deaths.iter().position(|known| whence(known) == whence(&death)).map(|at| deaths.remove(at));
     let count = earlier.as_ref().map_or(0, count_of).saturating_add(1);
     death = earlier.unwrap_or(death);
@@ -106,12 +106,13 @@ pub(super) fn mark_republished(published: Bytes) -> Bytes {
 }
 
 impl Forwarded {
-    /// Nothing is known of earlier queues.
+    /// Creates a forwarded message with no dead-letter history.
     pub(super) fn plain(message: Message, exchange: String, routing_keys: Vec<String>, ttl: Option<u64>) -> Self {
         Self { message, exchange, routing_keys, ttl, deaths: Vec::new(), rejected: false }
     }
 
-    /// Whether it has come round to `queue` with nobody ever rejecting it: it would go on in circles for ever.
+    /// Returns whether the message has already been in `queue` and no client has rejected it since. Routing it there
+    /// again would loop forever.
     pub(super) fn is_in_circles(&self, queue: &str) -> bool {
         let queue = string(queue);
         let Some(at) = self.deaths.iter().position(|death| death.inner().get("queue") == Some(&queue)) else {
@@ -131,7 +132,8 @@ fn name_of(reason: Reason) -> &'static str {
     }
 }
 
-/// One entry for each queue and reason. Brokers before RabbitMQ 3.6 did not count, but wrote another one each time.
+/// Parses `x-death`, merging entries with the same queue and reason. RabbitMQ before 3.6 appended a new entry each time
+/// instead of counting.
 fn deaths_of(headers: &FieldTable) -> Vec<FieldTable> {
     let Some(AMQPValue::FieldArray(deaths)) = headers.inner().get(DEATHS) else { return Vec::new() };
     let (mut all, mut places): (Vec<FieldTable>, BTreeMap<_, usize>) = Default::default();
@@ -152,13 +154,13 @@ fn deaths_of(headers: &FieldTable) -> Vec<FieldTable> {
     all
 }
 
-/// Its queue, and the reason.
+/// Returns the queue and reason that identify an `x-death` entry.
 fn whence(death: &FieldTable) -> [Option<String>; 2] {
     ["queue", "reason"].map(|name| death.inner().get(name).and_then(text))
 }
 
 fn count_of(death: &FieldTable) -> i64 {
-    // Clients that publish a message again write the number as narrow as they can.
+    // Accept any integer type, because republishing clients may re-encode the count in a narrower one.
     death.inner().get("count").and_then(integer).unwrap_or(1)
 }
 
@@ -181,7 +183,7 @@ pub(super) fn without(headers: &FieldTable, left_out: &str) -> FieldTable {
     rest
 }
 
-/// A dead letter does not expire again by its own word.
+/// Copies the properties except the headers and `expiration`, so that a dead letter's own TTL does not apply again.
 fn without_expiration(from: &BasicProperties) -> BasicProperties {
     macro_rules! copied {
         ($($get:ident $set:ident),+) => {{

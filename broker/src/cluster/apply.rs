@@ -1,6 +1,7 @@
-//! What happens on this node when its replicas move: effects that name this node's session reach their channels.
+//! Applies committed commands and snapshots to this node's replicas, and passes effects for this node's session to its
+//! channels.
 //!
-//! Every replica tells observers of every effect; an observer that wants each fact once keeps the first.
+//! Every replica reports every effect to observers. An observer that needs each fact once keeps the first report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::{
     storage::{DiskId, Members},
 };
 
-/// Of what waits in a queue, so many bytes stay in memory: what is served next. The rest goes to disk as it comes.
+/// Bytes of ready messages that stay in memory at the head of a queue. Further messages are paged out as they arrive.
 const READY_BYTES_MAX: u64 = 1 << 20;
 
 impl<P: Platform> Inner<P> {
@@ -31,13 +32,13 @@ impl<P: Platform> Inner<P> {
                     let mut meta = self.meta.borrow_mut();
                     meta.pending.applied(sequence, self.platform.now());
                     if let Some(waiting) = meta.waiting.remove(&sequence) {
-                        // Who asked may have stopped waiting.
+                        // The caller may have stopped waiting.
                         waiting.send(outcome).ok();
                     }
                 }
                 MetaEffect::Outcome { .. } => {}
                 MetaEffect::QueueCreated { group, name, spec, placement: Placement { voters, learners } } => {
-                    // The session that asked for the queue waits for its leader: its node stands at once.
+                    // The declaring session is waiting for a leader, so its node starts an election immediately.
                     let campaign = command.session == self.session && voters.contains(&self.session.node);
                     self.open_queue(group, name, &spec, Members { voters, learners }, campaign);
                 }
@@ -50,7 +51,7 @@ impl<P: Platform> Inner<P> {
         }
         self.keep_level();
         self.look_for_removal();
-        // Whoever changed a policy finds the queues changed.
+        // Update the queues now, so that the caller sees the effect of its policy change.
         if command.operations.iter().any(|operation| matches!(operation, MetaOperation::SetPolicy { .. })) {
             self.apply_policies();
         }
@@ -59,7 +60,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Wakes who waits to be removed from the cluster: see [`super::Cluster::leave_when_removed`].
+    /// Wakes [`super::Cluster::leave_when_removed`] if this node has been removed from the cluster.
     fn look_for_removal(&self) {
         if self.meta.borrow().state.removed().contains(&self.session.node) {
             self.left.notify_waiters();
@@ -109,8 +110,8 @@ impl<P: Platform> Inner<P> {
         self.flush();
     }
 
-    /// Sees to it that no older node takes part, nor an older program reads the log, once the metadata has something
-    /// that they would misunderstand.
+    /// Raises the required feature level and storage format to match the metadata. This keeps older nodes out of the
+    /// cluster, and stops an older binary from misreading the log.
     fn keep_level(&self) {
         let level = self.meta.borrow().state.level();
         self.need(level, format::of_metadata(level));
@@ -123,7 +124,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// A node has joined: links go both ways.
+    /// Sets up links to and from a node that has joined.
     fn admit(&self, node: NodeId, address: &str) {
         self.links.admit(&self.platform, &self.driver, node, address);
     }
@@ -140,7 +141,8 @@ impl<P: Platform> Inner<P> {
         self.driver.open(OpenGroup { group, name, members, campaign });
     }
 
-    /// The metadata does not have the queue any more: it was deleted, or `lost` with the node that it lived on.
+    /// Closes a queue that is no longer in the metadata. `lost` is true if the queue was lost with its home node, and
+    /// false if it was deleted.
     fn close_queue(&self, group: GroupId, lost: bool) {
         if group.is_transient() {
             return self.close_transient(group, lost);
@@ -166,7 +168,7 @@ impl<P: Platform> Inner<P> {
         let (before, mut effects, last, unused) = match self.queues.borrow_mut().get_mut(&group) {
             Some(Queue { state, traffic, ruled_by, .. }) => {
                 if command.operations.iter().any(|operation| matches!(operation, Operation::Rule { .. })) {
-                    // Whoever proposed it may not have known the latest policies.
+                    // The proposer may not have seen the latest policies.
                     *ruled_by = None;
                 }
                 let planted = Sabotage::in_queues(&self.platform);
@@ -183,7 +185,7 @@ impl<P: Platform> Inner<P> {
                 }
                 (before, effects, state.number_last(), !had_ended && ended(state))
             }
-            // Deleted a moment ago: the driver is about to close the group.
+            // The queue was just deleted, and the driver is about to close its group.
             None => return,
         };
         if last > before {
@@ -205,8 +207,8 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// A snapshot took the place of a part of the log: what it held for this session is worked out from the states
-    /// before and after.
+    /// Replaces a queue's state with a snapshot. The effects that this session missed are derived from the old and new
+    /// states.
     pub(super) fn restore_queue(&self, group: GroupId, state: QueueState) {
         if self.platform.sabotaged(Sabotage::RestoreIgnored) {
             return;
@@ -239,7 +241,7 @@ impl<P: Platform> Inner<P> {
         }
         for effect in effects {
             match effect {
-                // A state remembers no channels for results that it no longer has; the pending operation does.
+                // The snapshot does not record the channel of a missed outcome, so take it from the pending operation.
                 Effect::Outcome { sequence, outcome, .. }
                     if !self.platform.sabotaged(Sabotage::SnapshotAnswersNobody) =>
                 {
@@ -314,7 +316,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Tells the channel the result, unless a planted bug has told it before.
+    /// Sends an operation's outcome to its channel, unless a planted bug has already sent it.
     fn conclude(&self, group: GroupId, channel: u64, sequence: u64, outcome: Outcome) {
         if let Some(queue) = self.queues.borrow_mut().get_mut(&group)
             && queue.told.remove(&sequence)
@@ -325,8 +327,10 @@ impl<P: Platform> Inner<P> {
     }
 }
 
-/// What the channels of `session` know, since the old state had delivered it: all but what they have settled `missed`
-/// operations ago. If they hold that again, it came to them once more.
+/// Returns the deliveries that the channels of `session` had received in the state `before`.
+///
+/// Messages settled by the `missed` operations are excluded. If a channel holds such a message again, that is a new
+/// delivery.
 fn known(
     session: Session,
     before: &QueueState,
@@ -344,7 +348,7 @@ fn known(
     known
 }
 
-/// A delivery to somebody: the message, whom it went to, and at which attempt.
+/// Returns the message, consumer and delivery count if `effect` is a delivery.
 fn delivered(effect: &Effect) -> Option<(MessageNumber, ConsumerKey, u32)> {
     match effect {
         Effect::Deliver { to, delivery } => Some((delivery.number, *to, delivery.delivery_count)),
@@ -352,8 +356,9 @@ fn delivered(effect: &Effect) -> Option<(MessageNumber, ConsumerKey, u32)> {
     }
 }
 
-/// A queue that is full refuses what is published, and no state remembers that. So whoever published what is `missed`
-/// hears that it was refused, and sends it again: better twice than not at all.
+/// Marks the `missed` publishes as rejected, so that their publishers retry.
+///
+/// A full queue rejects publishes, and a snapshot does not record which. A duplicate is safer than a lost message.
 fn doubt_publishes(effects: &mut [Effect], missed: &BTreeMap<u64, Operation>) {
     for effect in effects {
         if let Effect::Outcome { sequence, outcome: outcome @ Outcome::Missed, .. } = effect
@@ -364,7 +369,7 @@ fn doubt_publishes(effects: &mut [Effect], missed: &BTreeMap<u64, Operation>) {
     }
 }
 
-/// The channels of `session` that lost a consumer between two states without having asked for it.
+/// Returns the channels of `session` that lost a consumer between the two states without cancelling it.
 fn revoked(
     session: Session,
     before: &QueueState,
@@ -404,7 +409,7 @@ mod tests {
 
     const SESSION: Session = Session { node: NodeId(1), incarnation: 1 };
 
-    /// A queue whose one message a consumer holds.
+    /// Returns a queue whose only message is delivered and unacked.
     fn held() -> QueueState {
         let mut state = QueueState::default();
         let attach = Operation::Attach { channel: 7, consumer: 1, prefetch: Some(1), acks: Acks::Manual };
@@ -423,7 +428,7 @@ mod tests {
         let mut after = held();
         after.apply(&Command { session: SESSION, first: 4, operations: missed.values().cloned().collect() });
         let again: Vec<_> = after.reconcile(SESSION, 3).iter().filter_map(delivered).collect();
-        assert!(matches!(again[..], [(MessageNumber(1), _, 0)]), "it looks as before: {again:?}");
+        assert!(matches!(again[..], [(MessageNumber(1), _, 0)]), "the delivery should equal the first one: {again:?}");
         assert!(known(SESSION, &before, &missed).is_empty());
         assert_eq!(known(SESSION, &before, &BTreeMap::from([(4, settle(vec![MessageNumber(2)]))])).len(), 1);
     }

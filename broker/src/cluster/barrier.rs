@@ -1,8 +1,8 @@
-//! Barriers: points from which on this node's metadata holds everything that was committed before.
+//! Read barriers, which bring this node's metadata up to date.
 //!
-//! A node that was away, or is a moment behind, does not know the newest queues and bindings. "There is no such queue"
-//! and "no queue is bound there" are only true behind a barrier: an operation of the metadata's log that changes
-//! nothing and, once applied here, has brought all that was before it. One is under way at a time, for whoever waits.
+//! A lagging node may not know the newest queues and bindings. It may answer "no such queue" or "no queue is bound"
+//! only after a barrier. A barrier is a no-op in the metadata log: once it is applied locally, so are all earlier
+//! entries. One barrier is in flight at a time, shared by all waiters.
 
 use std::cell::Cell;
 
@@ -16,15 +16,15 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct Barriers {
-    /// The number of the last one that was begun.
+    /// The number of the last barrier started.
     begun: Cell<u64>,
-    /// The last one that was applied.
+    /// The number of the last barrier applied.
     passed: Cell<u64>,
     moved: Notify,
 }
 
 impl<P: Platform> Cluster<P> {
-    /// The number of the next barrier that begins: behind it is all that is committed by now.
+    /// Returns the number of the next barrier to start. That barrier covers every entry committed so far.
     pub(crate) fn next_barrier(&self) -> u64 {
         if self.platform().sabotaged(Sabotage::BarrierUnderWay) {
             return self.inner.barriers.passed.get() + 1;
@@ -32,8 +32,9 @@ impl<P: Platform> Cluster<P> {
         self.inner.barriers.begun.get() + 1
     }
 
-    /// Waits until this node has passed that barrier, and sees to it that it begins. Cancel-safe. Without a majority of
-    /// the metadata within reach this takes for ever.
+    /// Waits until `barrier` is applied on this node, starting it if necessary. Cancel-safe.
+    ///
+    /// Waits indefinitely while the metadata group has no reachable majority.
     pub(crate) async fn pass(&self, barrier: u64) {
         let barriers = &self.inner.barriers;
         while barriers.passed.get() < barrier {
@@ -45,17 +46,17 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// Waits until this node's metadata holds everything that is committed by now.
+    /// Waits until this node has applied all metadata changes committed before the call.
     pub(crate) async fn catch_up(&self) {
         self.pass(self.next_barrier()).await;
     }
 
-    /// Waits until this node's metadata holds everything that was committed when the node started.
+    /// Waits until this node has applied all metadata changes committed before the node started.
     pub(crate) async fn caught_up(&self) {
         self.pass(1).await;
     }
 
-    /// Whether the cluster has that virtual host. Before it says no, it makes sure that this node's view is not stale.
+    /// Returns whether the virtual host exists. Catches up with the metadata log before returning false.
     pub(crate) async fn has_vhost(&self, name: &str) -> bool {
         if self.meta().has_vhost(name) {
             return true;
@@ -68,9 +69,9 @@ impl<P: Platform> Cluster<P> {
         let cluster = self.clone();
         let number = self.next_barrier();
         self.inner.barriers.begun.set(number);
-        // A task of its own: whoever waits may stop waiting.
+        // Use a separate task, because the caller may be cancelled.
         self.platform().spawn("barrier", async move {
-            // Whatever comes of it: it was applied here, or a snapshot was that has it behind it.
+            // The outcome does not matter: either the barrier or a later snapshot has been applied.
             cluster.change_meta(MetaOperation::Barrier).await;
             let barriers = &cluster.inner.barriers;
             barriers.passed.set(number);

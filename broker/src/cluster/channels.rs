@@ -1,4 +1,4 @@
-//! The client channels of this node, and what each hears.
+//! The registry of this node's client channels, used to send events to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ pub(super) struct Channels {
 
 struct Channel {
     events: mpsc::UnboundedSender<Queued>,
-    /// The groups that the channel has used, which may hold something for it.
+    /// The groups that the channel has used. They may have its consumers or unacked messages.
     groups: BTreeSet<GroupId>,
     /// The virtual host that the channel is confined to, if any.
     vhost: Option<String>,
@@ -51,21 +51,21 @@ impl Channels {
         }
     }
 
-    /// Tells a channel; one that is closed, or whose client is gone, hears nothing.
+    /// Sends an event to a channel. The event is dropped if the channel is closed or its client has disconnected.
     pub(super) fn tell(&self, channel: u64, event: impl Into<Queued>) {
         if let Some(channel) = self.open.get(&channel) {
             channel.events.send(event.into()).ok();
         }
     }
 
-    /// Tells every channel that has used the group.
+    /// Sends an event to every channel that has used `group`.
     pub(super) fn tell_users(&self, group: GroupId, event: &ChannelEvent) {
         for channel in self.open.values().filter(|channel| channel.groups.contains(&group)) {
             channel.events.send(event.clone().into()).ok();
         }
     }
 
-    /// The group was deleted, or `lost` with its node: every channel that used it hears so.
+    /// Notifies every channel that used the queue that it was deleted, or `lost` with its home node.
     pub(super) fn queue_gone(&mut self, group: GroupId, lost: bool) {
         for channel in self.open.values_mut() {
             if channel.groups.remove(&group) {

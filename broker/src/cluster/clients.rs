@@ -1,4 +1,4 @@
-//! The clients of a node, for whoever runs it: who is connected, and what each holds.
+//! The registry of a node's client connections, channels and consumers, as shown to operators.
 
 use std::{
     cell::{Cell, RefCell},
@@ -18,21 +18,21 @@ use crate::{
 /// A client's connection.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionStatus {
-    /// Where it comes from and where it came to, as RabbitMQ writes it.
+    /// The client and server addresses, in RabbitMQ's format.
     pub name: String,
-    /// What the client calls it.
+    /// The client-provided connection name.
     pub client_name: Option<String>,
     /// The client library and its version.
     pub library: String,
     pub user: String,
     pub vhost: String,
-    /// Seconds; 0: none.
+    /// The heartbeat timeout in seconds, or 0 if disabled.
     pub heartbeat: u64,
     pub frame_max: u32,
     pub channel_max: u16,
-    /// How long it has lasted.
+    /// Time since the connection was opened.
     pub age: Duration,
-    /// The client is asked to hold back.
+    /// Whether publishing on this connection is blocked.
     pub blocked: bool,
     pub channels: Vec<ChannelStatus>,
 }
@@ -41,7 +41,7 @@ pub struct ConnectionStatus {
 pub struct ChannelStatus {
     pub number: u16,
     pub prefetch: u16,
-    /// Over all its consumers.
+    /// The prefetch limit shared by all consumers of the channel.
     pub prefetch_shared: u16,
     pub confirms: bool,
     pub transactional: bool,
@@ -55,38 +55,38 @@ pub struct ChannelStatus {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerStatus {
     pub tag: String,
-    /// The queue, as the metadata calls it.
+    /// The queue's full name in the metadata.
     pub queue: String,
     pub acks: bool,
     pub exclusive: bool,
     pub prefetch: u32,
-    /// What its queue knows it by. It means nothing to other nodes.
+    /// The queue's group and the consumer's key in that queue. Only meaningful on this node.
     #[serde(skip)]
     pub(crate) place: Option<(GroupId, ConsumerKey)>,
 }
 
-/// A consumer as clients know it: its connection's name, its channel's number, its tag.
+/// Identifies a consumer by connection name, channel number and consumer tag.
 pub type ConsumerName = (String, u16, String);
 
-/// What a connection and its channels keep up to date.
+/// The live status of a connection, updated by the connection and its channels.
 pub(crate) struct Client {
-    /// Without what changes.
+    /// The parts of the status that are fixed when the connection opens.
     pub(crate) about: ConnectionStatus,
-    /// On the node's monotonic clock.
+    /// When the connection was opened, on the node's monotonic clock.
     pub(crate) since: Duration,
     pub(crate) blocked: Box<dyn Fn() -> bool>,
     pub(crate) channels: RefCell<BTreeMap<u16, Rc<RefCell<ChannelStatus>>>>,
-    /// Ends the connection, for this reason.
+    /// Closes the connection with the given reason.
     pub(crate) close: Box<dyn Fn(&str)>,
 }
 
-/// All who are connected now.
+/// All open client connections.
 #[derive(Default)]
 pub(crate) struct Clients {
     connected: RefCell<BTreeMap<u64, Rc<Client>>>,
-    /// How many there have been.
+    /// The number of connections opened since the node started.
     total: Cell<u64>,
-    /// Why whoever comes now is sent away at once.
+    /// If set, new connections are closed immediately with this reason.
     refusal: RefCell<Option<String>>,
 }
 
@@ -107,12 +107,12 @@ impl Clients {
         self.total.get()
     }
 
-    /// Everybody, as of `now` on the node's monotonic clock.
+    /// Returns the status of every connection. `now` is the node's monotonic time.
     pub(crate) fn status(&self, now: Duration) -> Vec<ConnectionStatus> {
         let status = |client: &Rc<Client>| ConnectionStatus {
             age: now.saturating_sub(client.since),
             blocked: (client.blocked)(),
-            // One that is over has no number any more.
+            // A closed channel has number 0.
             channels: client
                 .channels
                 .borrow()
@@ -125,18 +125,18 @@ impl Clients {
         self.connected.borrow().values().map(status).collect()
     }
 
-    /// Ends all connections, and from now on those of clients that were about to connect.
+    /// Closes all connections, including any that finish their handshake later.
     pub(crate) fn close_all(&self, reason: &str) {
         self.refusal.replace(Some(reason.to_owned()));
         self.connected.borrow().values().for_each(|client| (client.close)(reason));
     }
 
-    /// Clients may stay again.
+    /// Accepts new connections again after [`Self::close_all`].
     pub(crate) fn welcome(&self) {
         self.refusal.take();
     }
 
-    /// Ends the connection `owner`, and all that consume from `queue`.
+    /// Closes the connection `owner` and every connection that consumes from `queue`.
     pub(crate) fn close_users(&self, owner: Option<u64>, queue: GroupId, reason: &str) {
         let consumes = |client: &Client| {
             let of_queue = |channel: &Rc<RefCell<ChannelStatus>>| {
@@ -149,7 +149,7 @@ impl Clients {
         users.for_each(|(_, client)| (client.close)(reason));
     }
 
-    /// Ends the connection of that name; whether there is one.
+    /// Closes the connection called `name`. Returns whether it existed.
     pub(crate) fn close(&self, name: &str, reason: &str) -> bool {
         let found = self.connected.borrow().values().find(|client| client.about.name == name).cloned();
         if let Some(client) = &found {
@@ -160,7 +160,7 @@ impl Clients {
 }
 
 impl<P: Platform> Cluster<P> {
-    /// This node's clients' consumers that wait until they are the single active one of their queue.
+    /// Returns this node's consumers that are waiting to become the single active consumer of their queue.
     pub(crate) fn waiting_consumers(&self) -> Vec<ConsumerName> {
         let (queues, transient) = (self.inner.queues.borrow(), self.inner.transient.borrow());
         let waits = |(group, key): (GroupId, ConsumerKey)| {

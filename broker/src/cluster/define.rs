@@ -1,4 +1,4 @@
-//! Definitions: what is laid down for the cluster, and not asked for by a client that goes on to use it.
+//! Applies definitions: metadata changes and queue declarations that are not tied to a client connection.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +14,10 @@ use crate::{
 };
 
 impl<P: Platform> Cluster<P> {
-    /// Changes the metadata, again if what came of it is not known. Pends as long as there is no leader within reach.
+    /// Changes the metadata, and retries if the outcome is unknown. Waits while no leader is reachable.
     ///
     /// # Errors
-    /// If the change is refused, or a node of the cluster is too old for it.
+    /// Fails if the change is refused, or a member is too old to support it.
     pub(crate) async fn change(&self, operation: MetaOperation) -> Result<(), Refusal> {
         self.check_level(&operation)?;
         loop {
@@ -41,10 +41,10 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// Makes a queue exist that is no connection's own.
+    /// Declares a non-exclusive queue.
     ///
     /// # Errors
-    /// If there is another one of that name.
+    /// Fails if a queue with this name exists with different properties.
     pub(crate) async fn define_queue(&self, name: &str, spec: &QueueSpec) -> Result<(), Refusal> {
         if !spec.is_replicated() {
             let (_, created) = self.declare_transient(name, spec, None).await;
@@ -55,29 +55,31 @@ impl<P: Platform> Cluster<P> {
         self.change(MetaOperation::DeclareQueue { name: name.to_owned(), spec: spec.clone(), placement }).await?;
         match self.meta().queue(name) {
             Some(there) => spec.equivalent(name, &there.spec),
-            // Deleted this moment.
+            // The queue was deleted concurrently.
             None => Ok(()),
         }
     }
 
-    /// Makes the queues in which these delayed exchanges keep what is to come later. One whose exchange was deleted
-    /// this moment is not needed.
+    /// Declares the internal queues in which these delayed exchanges store messages until they are due. A refusal is
+    /// only logged, because the exchange may just have been deleted.
     pub(crate) async fn define_waiting_queues(&self, exchanges: BTreeSet<String>) {
         for exchange in exchanges {
             let (name, spec) = waiting_queue(&exchange);
             if let Err(refusal) = self.define_queue(&name, &spec).await {
-                tracing::debug!(%exchange, %refusal, "no queue for what is to come later");
+                tracing::debug!(%exchange, %refusal, "cannot declare the queue of a delayed exchange");
             }
         }
     }
 
-    /// Whether messages only wait in the queue until they are due.
+    /// Returns whether `group` is the internal queue of a delayed exchange.
     pub(crate) fn is_waiting_queue(&self, group: GroupId) -> bool {
         self.meta().queue_of(group).is_some_and(|(_, queue)| queue.spec.waits_for().is_some())
     }
 
-    /// Where a new queue goes. Who has just joined the cluster has no vote until it votes in the metadata too: it is
-    /// yet to learn which queues there are, and takes a new one for one that its disk may have forgotten.
+    /// Chooses the voters and learners of a new queue.
+    ///
+    /// A newly joined node is only a learner until it votes in the metadata group. Until then it does not know which
+    /// queues exist, and would treat a new queue as one whose log it may have lost.
     pub(crate) async fn placement(&self, size: u32) -> Placement {
         let (mut nodes, own) = (self.nodes(), self.platform().node());
         let has_grown = self.meta().joined().next().is_some();
@@ -86,7 +88,7 @@ impl<P: Platform> Cluster<P> {
             (nodes, newcomers) = nodes.into_iter().partition(|node| meta.members.voters.contains(node));
         }
         if nodes.is_empty() {
-            // All who vote are on their way out.
+            // All metadata voters are being removed.
             nodes.append(&mut newcomers);
         }
         let away = nodes.iter().copied().filter(|node| !heard_lately(&self.inner.links, *node)).collect();

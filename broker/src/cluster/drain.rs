@@ -1,19 +1,19 @@
-//! A node on which nobody is to count for a while: its operator wants to work on the machine.
+//! Maintenance mode: moves leaders and clients off a node.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::Cluster;
 use crate::platform::Platform;
 
-/// What clients are told, in RabbitMQ's words.
+/// The close reason sent to clients, copied from RabbitMQ.
 const DRAINED: &str = "Node was put into maintenance mode";
 const REMOVED: &str = "Node was removed from its cluster";
 
-/// How often a drained node looks whether it has come to lead something again.
+/// How often a drained node checks whether it has become a leader again.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl<P: Platform> Cluster<P> {
-    /// Whether clients are to go elsewhere: this node is drained, or about to stop.
+    /// Returns whether this node refuses clients because it is drained or shutting down.
     pub(crate) fn is_leaving(&self) -> bool {
         self.inner.leaving.get()
     }
@@ -26,21 +26,21 @@ impl<P: Platform> Cluster<P> {
         self.inner.left.notify_waiters();
     }
 
-    /// Waits until clients are to go elsewhere, or may come again. Cancel-safe.
+    /// Waits until [`Self::is_leaving`] equals `leaving`. Cancel-safe.
     pub(crate) async fn until_leaving(&self, leaving: bool) {
         while self.is_leaving() != leaving {
             self.inner.left.notified().await;
         }
     }
 
-    /// Has others lead what this node leads until it is taken back, and sends its clients away. It goes on as a
-    /// follower and votes, so nothing is less safe meanwhile.
+    /// Enters maintenance mode: closes client connections, and transfers leadership to other nodes until the mode ends.
+    /// The node remains a voting follower, so fault tolerance is unchanged.
     pub(crate) async fn drain(&self) {
         self.leave(DRAINED).await;
     }
 
-    /// Waits until this node is no member of its cluster any more, and does the same then: one queue after the other
-    /// lets it go, and it does not hear what becomes of its clients' publishes there.
+    /// Waits until this node is removed from the cluster, then drains it. A removed node drops out of each queue's
+    /// group, so it would not learn the outcome of its clients' publishes.
     pub(crate) async fn leave_when_removed(&self) {
         let own = self.platform().node();
         while !self.meta().removed().contains(&own) {
@@ -56,7 +56,7 @@ impl<P: Platform> Cluster<P> {
         self.set_leaving(true);
         let mut asked = BTreeMap::new();
         self.hand_over_but(&mut asked).await;
-        // It may have been taken back meanwhile.
+        // Maintenance mode may have ended during the transfer.
         if !self.is_leaving() {
             return;
         }

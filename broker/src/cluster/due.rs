@@ -1,7 +1,7 @@
-//! What queues do by themselves: at a time, and with messages that they have given up.
+//! Drives queue timers and gives access to pending dead letters.
 //!
-//! A state machine only moves by commands. So the node that is responsible for a queue, its leader or the one that a
-//! transient queue lives on, sends it one when something is due, and takes care of its dead letters.
+//! A state machine changes only through commands. So the node responsible for a queue submits a tick when a deadline
+//! passes, and also forwards the queue's dead letters. That node is the leader, or the home node of a transient queue.
 
 use std::{future::Future, time::Duration};
 
@@ -12,11 +12,11 @@ use crate::{
     routing::{full_name, split},
 };
 
-/// How often to look whether all dead letters of a queue have arrived.
+/// How often to check whether a queue's dead letters have been forwarded.
 const LETTERS_INTERVAL: Duration = Duration::from_millis(10);
 
 impl<P: Platform> Inner<P> {
-    /// To be called at each tick.
+    /// Applies policies and submits a tick to each queue with an expired deadline. Called on every driver tick.
     pub(super) fn wake_due(&self) {
         self.apply_policies();
         let now = self.wall_millis();
@@ -44,8 +44,8 @@ impl<P: Platform> Inner<P> {
 }
 
 impl<P: Platform> Cluster<P> {
-    /// Ends when there may be new dead letters, or others that this node is responsible for. Nothing is missed that
-    /// happens after the call.
+    /// Returns a future that completes when this node may have new dead letters to forward. The future sees every
+    /// notification sent after this call.
     pub(crate) fn next_death(&self) -> impl Future<Output = ()> + '_ {
         self.inner.died.notified()
     }
@@ -59,15 +59,15 @@ impl<P: Platform> Cluster<P> {
         groups
     }
 
-    /// Waits until nothing is under way any more that the queue has given up, as far as this node knows.
+    /// Waits until the local state of the queue has no dead letters left to forward.
     pub(crate) async fn letters_sent(&self, group: GroupId) {
         while self.look_at(group, QueueState::has_dead_letters) {
             self.inner.platform.sleep(LETTERS_INTERVAL).await;
         }
     }
 
-    /// Waits until the dead letters have arrived that are on their way through `exchange` now, as far as this node
-    /// knows. It does not wait for younger ones.
+    /// Waits until the locally known dead letters that route through `exchange` have been forwarded. Ignores messages
+    /// dead-lettered after the call.
     pub(crate) async fn letters_through(&self, exchange: &str) {
         let inner = &self.inner;
         let youngest = |name: &str, state: &QueueState| {
@@ -90,13 +90,14 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// Whether `found` is true of this node's state of the queue; false if it has none.
+    /// Evaluates `predicate` on the local state of the queue. Returns false if this node has no state for the queue.
     fn look_at(&self, group: GroupId, found: impl Fn(&QueueState) -> bool) -> bool {
         let here = self.inner.transient.borrow().state_or_remains(group).map(|(_, state)| found(state));
         here.unwrap_or_else(|| self.inner.queues.borrow().get(&group).is_some_and(|queue| found(&queue.state)))
     }
 
-    /// What a queue does by itself. Of one that lives on another node alone, the metadata tells.
+    /// Returns the queue's effective rules, such as TTL and length limits. For a transient queue on another node, they
+    /// are computed from the metadata.
     pub(crate) fn rules(&self, group: GroupId) -> Option<Rules> {
         let here = self.inner.transient.borrow().state_here(group).map(|(_, state)| state.rules().clone());
         let replica = || self.inner.queues.borrow().get(&group).map(|queue| queue.state.rules().clone());
@@ -113,8 +114,8 @@ impl<P: Platform> Cluster<P> {
         self.rules(group).is_some_and(|rules| rules.single_active)
     }
 
-    /// Shows a queue's name, where its dead letters go, and its state; `None` if it has no dead letters, or another
-    /// node has to forward them.
+    /// Calls `inspect` with the queue's name, dead-letter target and state. Returns `None` if the queue has no dead
+    /// letters, or another node is responsible for them.
     pub(crate) fn with_dead_letters<R>(
         &self,
         group: GroupId,

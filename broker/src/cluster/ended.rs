@@ -1,8 +1,8 @@
-//! Queues whose log says that they were deleted, while the metadata still has them.
+//! Completes the deletion of queues that have ended in their own log but are still in the metadata.
 //!
-//! Whoever deletes a queue ends it in its own log first, where the conditions hold or do not, and then takes it out of
-//! the metadata. Should that node die in between, the queue's leader does the rest. What the queue has given up before
-//! goes on to where dead letters go first.
+//! Deletion has two steps. The deleting node first ends the queue in the queue's log, where the delete conditions are
+//! checked. It then removes the queue from the metadata. If that node crashes in between, the queue's leader does the
+//! second step, once pending dead letters have been forwarded.
 
 use super::{Inner, OPERATION_BYTES};
 use crate::{
@@ -10,11 +10,11 @@ use crate::{
     routing::MetaOperation,
 };
 
-/// How often to look, in ticks of the driver.
+/// Driver ticks between checks for ended queues.
 const TICKS_PER_LOOK: u64 = 20;
 
 impl<P: Platform> Inner<P> {
-    /// Takes queues that have ended out of the metadata, if this node leads them. To be called at each tick.
+    /// Removes the ended queues that this node leads from the metadata. Called on every tick.
     pub(super) fn bury_ended(&self) {
         if !self.ticks.get().is_multiple_of(TICKS_PER_LOOK) {
             return;
@@ -28,7 +28,7 @@ impl<P: Platform> Inner<P> {
         ended.into_iter().for_each(|group| self.bury(group));
     }
 
-    /// Takes a queue that has ended out of the metadata, if this node leads it.
+    /// Proposes removing an ended queue from the metadata, if this node leads the queue.
     pub(super) fn bury(&self, group: GroupId) {
         let mut meta = self.meta.borrow_mut();
         let name = meta.state.queue_of(group).filter(|_| self.leads(group)).map(|(name, _)| name.to_owned());

@@ -1,8 +1,8 @@
-//! What a client channel hears, in order, with messages that are on disk read back.
+//! The ordered event stream of a client channel. Paged-out messages are read back from disk here.
 //!
-//! A consumer that does not read its socket leaves its deliveries waiting here. They would keep their messages in
-//! memory after the queue has moved them to disk. So beyond a limit for the node, a delivery waits without its message,
-//! and fetches it from the queue when its turn comes.
+//! If a consumer stops reading its socket, its deliveries wait here. They would keep their messages in memory after the
+//! queue has paged them out. So above a node-wide limit, a delivery is buffered without its message, which is fetched
+//! from the queue just before sending.
 
 use std::{future::Future, pin::Pin, rc::Rc};
 
@@ -26,15 +26,15 @@ pub struct Events<P: Platform> {
     budget: Rc<Budget>,
 }
 
-/// Yields an event with its message, or `None` for a delivery that the queue has taken back meanwhile.
+/// Yields an event with its message, or `None` if the queue has revoked the delivery in the meantime.
 type Loading = Pin<Box<dyn Future<Output = Option<ChannelEvent>>>>;
 
-/// An event that waits for its channel.
+/// An event buffered for a channel.
 pub(super) struct Queued {
     event: ChannelEvent,
-    /// The size of a message that was left in its queue.
+    /// The size of the message, if it was omitted from the event and must be fetched from the queue.
     detached_bytes: Option<usize>,
-    /// Counts a message that the event keeps in memory.
+    /// Charges the event's message to the memory budget until dropped.
     _charge: Option<Charge>,
 }
 
@@ -74,10 +74,10 @@ impl<P: Platform> Events<P> {
         }
     }
 
-    /// The next event, if there is one that waits for nothing.
+    /// Returns the next event without waiting.
     ///
     /// # Errors
-    /// If there is none.
+    /// Fails if no event is ready.
     pub fn try_recv(&mut self) -> Result<ChannelEvent, mpsc::error::TryRecvError> {
         if self.next.is_some() && !self.cluster.platform().sabotaged(Sabotage::ReadOvertaken) {
             return Err(mpsc::error::TryRecvError::Empty);
@@ -86,7 +86,7 @@ impl<P: Platform> Events<P> {
         self.complete(queued).ok_or(mpsc::error::TryRecvError::Empty)
     }
 
-    /// The event with its message; `None` if that has to be loaded first.
+    /// Returns the event if its message is available. Otherwise starts loading the message and returns `None`.
     fn complete(&mut self, mut queued: Queued) -> Option<ChannelEvent> {
         let Some(delivery) = delivery_in(&mut queued.event) else { return Some(queued.event) };
         let attached_bytes = delivery.paged.as_ref().map_or(content_bytes(&delivery.message), Spot::bytes);
@@ -133,13 +133,13 @@ fn delivery_in(event: &mut ChannelEvent) -> Option<&mut Delivery> {
 }
 
 impl<P: Platform> Cluster<P> {
-    /// From now on queues may move messages to `pages`.
+    /// Enables paging of messages to `pages`.
     pub fn page_to(&self, pages: Pages<P::Disk>) {
         self.inner.pages.set(pages).ok().expect("a node has one set of pages");
     }
 
     fn pages(&self) -> &Pages<P::Disk> {
-        self.inner.pages.get().expect("only what went to a page is read from there")
+        self.inner.pages.get().expect("paging is enabled if a message was paged out")
     }
 
     /// Waits until `budget` admits a message of `bytes`, then fetches the message from its queue or from disk.
@@ -158,7 +158,7 @@ impl<P: Platform> Cluster<P> {
         Some(queued.event)
     }
 
-    /// Reads a message from disk. If that fails the node ends.
+    /// Reads a message from disk. A read error stops the node.
     async fn read(&self, spot: &Spot) -> Message {
         match self.pages().read(spot.page()).await {
             Ok(contents) => spot.message(&contents),
@@ -169,7 +169,7 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// Reads those of the messages that are on disk.
+    /// Loads the messages of any dead letters that are paged out.
     pub(crate) async fn read_letters(&self, letters: &mut [DeadLetter]) {
         for letter in letters {
             if let Some(spot) = letter.paged.take() {

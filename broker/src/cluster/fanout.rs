@@ -29,7 +29,7 @@ const WINDOW_BYTES_MAX: u64 = 32 << 20;
 /// The lowest limit on the backlog: the default backlogs of four queues.
 const BACKLOG_BYTES_MIN: u64 = 32 << 20;
 
-/// A message is never paced if its copies take no more than this together.
+/// A message is never paced if its copies total at most this many bytes.
 const UNPACED_BYTES: usize = 256 << 10;
 
 /// Estimated memory of a submitted copy besides the shared content.
@@ -76,7 +76,8 @@ pub(crate) struct Fanout {
 }
 
 impl<P: Platform> Cluster<P> {
-    /// The memory of submitted messages, over all replicated queues. Wait for room before submitting more.
+    /// Returns the memory budget for messages submitted to replicated queues. Callers wait for capacity before
+    /// submitting more.
     pub(crate) fn backlog(&self) -> &Rc<Budget> {
         &self.inner.room.fanouts.backlog
     }

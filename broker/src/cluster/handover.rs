@@ -1,29 +1,29 @@
-//! Others lead what this node leads, before it stops: so nobody waits for an election.
+//! Transfers leadership away from a node before it stops, so that clients do not wait for an election.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::Cluster;
 use crate::platform::{GroupId, NodeId, Platform};
 
-/// How long to try. A follower that lags behind cannot lead yet.
+/// How long to keep trying to transfer leadership. A lagging follower must catch up before it can lead.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(50);
 
-/// Who was to lead what, and when.
+/// The time of the last leadership transfer for each group and target node.
 pub(super) type Asked = BTreeMap<(GroupId, NodeId), Duration>;
 
-/// Who was asked is not asked again for so long.
+/// The minimum time between two transfers of a group to the same node.
 const ASKED_LATELY: Duration = Duration::from_secs(3);
 
 impl<P: Platform> Cluster<P> {
-    /// Returns when this node leads nothing that another one could lead, or after some seconds.
+    /// Transfers leadership of every group that another node can lead. Gives up after [`HANDOVER_TIMEOUT`].
     pub(crate) async fn hand_over(&self) {
         self.hand_over_but(&mut BTreeMap::new()).await;
     }
 
-    /// The same, but not to those who were `asked` a moment ago: who gives something back is about to stop, or out of
-    /// service, too.
+    /// Transfers leadership of all groups, skipping the targets in `recent`. A node that hands leadership straight back
+    /// is itself drained or shutting down.
     pub(super) async fn hand_over_but(&self, asked: &mut Asked) {
         let until = self.platform().now() + PATIENCE;
         while self.platform().now() < until {
@@ -45,7 +45,7 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// Whether somebody else could lead the group, and does not yet.
+    /// Tries to transfer leadership of `group`. Returns true while a transfer is in progress or still possible.
     async fn hand_over_group(&self, group: GroupId, asked: &mut Asked) -> bool {
         let own = self.platform().node();
         let Some(status) = self.driver().status(group).await.filter(|status| status.leader == Some(own)) else {

@@ -1,4 +1,4 @@
-//! The state machines of this node, as replication drives them.
+//! Implements the interface through which replication drives this node's state machines.
 
 use std::{collections::BTreeSet, rc::Rc};
 
@@ -14,13 +14,14 @@ use crate::{
     storage::PagePlace,
 };
 
-/// What a chaos point makes of a command has no more operations than this.
+/// The maximum number of operations in a command shortened by the `CommandShort` chaos point.
 const SHORT_COMMAND_MAX: u64 = 8;
 
-/// If a queue has more than this in memory when a snapshot is taken, in bytes, all of it goes to disk first.
+/// A queue with more than this many bytes in memory is paged out completely before a snapshot.
 const PAGED_BYTES_MIN: u64 = 2 << 20;
 
-/// The same while a disk is nearly full: snapshots are frequent then, and each writes again what is not in pages.
+/// Replaces [`PAGED_BYTES_MIN`] while a disk is nearly full. Snapshots are frequent then, and each rewrites all
+/// messages that are not paged out.
 const PAGED_BYTES_MIN_ON_LOW_DISKS: u64 = 64 << 10;
 
 /// This node's replicas of the metadata and of all queues.
@@ -35,7 +36,8 @@ impl<P: Platform> ClusterHost<P> {
 }
 
 impl<P: Platform> Inner<P> {
-    /// Moves what a queue holds to disk, if it is much. A snapshot that names it must follow.
+    /// Pages out a queue's messages if they exceed a size threshold. The caller must then take a snapshot that
+    /// references the pages.
     fn page_out(&self, group: GroupId) {
         let mut queues = self.queues.borrow_mut();
         let (Some(queue), Some(pages)) = (queues.get_mut(&group), self.pages.get()) else { return };
@@ -56,7 +58,8 @@ impl<P: Platform> Inner<P> {
 impl<P: Platform> Host for ClusterHost<P> {
     fn apply(&self, group: GroupId, command: &Bytes) -> Result<(), String> {
         self.inner.room.comes(command.len());
-        let unknown = |error: postcard::Error| format!("{error}; start this node as the version that others have");
+        let unknown =
+            |error: postcard::Error| format!("{error}; run the same Warren version on this node as on the other nodes");
         if group == GroupId::META {
             self.inner.apply_meta(&postcard::from_bytes::<MetaCommand>(command).map_err(unknown)?);
         } else {
@@ -138,7 +141,7 @@ impl<P: Platform> Host for ClusterHost<P> {
         }
         // A new leader checks the queue's policies and expiries at its next tick.
         inner.queues.borrow_mut().activate(group);
-        // The leader before may have lost what it was given.
+        // The previous leader may have lost this node's proposals.
         inner.propose_again(group);
     }
 
@@ -171,7 +174,7 @@ impl<P: Platform> Host for ClusterHost<P> {
             }
         }
         for (&group, queue) in inner.queues.borrow_mut().active_mut() {
-            // Without a leader nobody takes them; they go out when there is one.
+            // Operations stay pending until the group has a leader.
             if !queue.pending.may_propose() || !leaders.contains_key(&group) {
                 continue;
             }
@@ -246,7 +249,7 @@ impl<P: Platform> Host for ClusterHost<P> {
     }
 }
 
-/// A [`Command`] or a [`MetaCommand`], without a copy of its operations: they stay pending.
+/// Encodes a [`Command`] or [`MetaCommand`] from borrowed operations, which stay pending.
 fn encode(session: Session, gathered: &Gathered<'_, impl serde::Serialize>) -> Bytes {
     let command = (session, gathered.first, &gathered.operations);
     postcard::to_io(&command, Vec::with_capacity(gathered.bytes)).expect("plain structs in memory always encode").into()

@@ -1,4 +1,4 @@
-//! What this node knows of the others: where they are, and whether all understand something new ([`crate::level`]).
+//! Peer addresses and feature levels ([`crate::level`]), as known to this node.
 
 use std::time::Duration;
 
@@ -14,7 +14,8 @@ const LEVEL_PATIENCE: Duration = Duration::from_secs(30);
 const LEVEL_POLL: Duration = Duration::from_millis(100);
 
 impl<P: Platform> Cluster<P> {
-    /// The members that are older than `level`, as far as this node knows: whoever was away since it started may be.
+    /// Returns the members not known to support `level`. This includes members that have not connected since this node
+    /// started.
     fn older_than(&self, level: u32) -> Vec<NodeId> {
         if level == 0 || self.platform().sabotaged(Sabotage::NewTooSoon) {
             return Vec::new();
@@ -24,7 +25,7 @@ impl<P: Platform> Cluster<P> {
         others.filter(|node| self.inner.links.level(*node).is_none_or(|known| known < level)).collect()
     }
 
-    /// Where a node was reached last; one that joined and was never reached, where it was said to be.
+    /// Returns the last address at which `node` was reached, or else the address given when it joined.
     pub(crate) fn address_of(&self, node: NodeId) -> Option<String> {
         let joined = || self.meta().joined().find(|(other, _)| *other == node).map(|(_, address)| address.to_owned());
         self.inner.links.address(node).or_else(joined)
@@ -37,7 +38,7 @@ impl<P: Platform> Cluster<P> {
         self.nodes().into_iter().filter(is_online).count()
     }
 
-    /// Nodes that belong to another cluster of the same founders.
+    /// Returns the peers that belong to a different cluster with the same initial members.
     pub(crate) fn foreign_nodes(&self) -> Vec<NodeId> {
         self.inner.links.foreign()
     }
@@ -52,10 +53,12 @@ impl<P: Platform> Cluster<P> {
         level <= self.inner.links.required() || self.all_have(level)
     }
 
+    /// Checks that all members support `operation`.
+    ///
     /// # Errors
-    /// If a member would not understand the operation.
+    /// Fails if a member's feature level is too low or unknown.
     pub(crate) fn check_level(&self, operation: &MetaOperation) -> Result<(), Refusal> {
-        // Older nodes are not let in any more.
+        // The cluster already refuses nodes below this level.
         if operation.level() <= self.inner.links.required() {
             return Ok(());
         }
@@ -68,7 +71,8 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// Waits a while for members that have not said their level: a node that has just started may not know them yet.
+    /// Waits up to [`LEVEL_TIMEOUT`] until all members are known to support `operation`. Just after startup, their
+    /// levels may be unknown.
     pub(crate) async fn await_level(&self, operation: &MetaOperation) {
         let deadline = self.platform().now() + LEVEL_PATIENCE;
         while self.check_level(operation).is_err() && self.platform().now() < deadline {
@@ -76,11 +80,13 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// A user with this password, stored as safely as all nodes of the cluster can read it.
+    /// Creates a user record, hashing the password with the strongest algorithm that all members support.
     pub(crate) async fn user(&self, password: String, tags: Vec<String>) -> User {
         let random = || self.platform().random().to_le_bytes();
         if let [node, ..] = self.older_than(level::ARGON2)[..] {
-            tracing::info!("{node} is older or away: a password is stored as SHA-256, and not as Argon2");
+            tracing::info!(
+                "{node} runs an older version or is unreachable: hashing the password with SHA-256 instead of Argon2"
+            );
             let [a, b, c, d, ..] = random();
             return User::with_password([a, b, c, d], password.as_bytes(), tags);
         }

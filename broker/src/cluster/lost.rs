@@ -1,7 +1,7 @@
-//! Nodes that are silent for too long, or were removed: what their clients hold goes back to the queues.
+//! Requeues the unacked messages of clients on nodes that were removed or have been unreachable for too long.
 //!
-//! The leader of each queue decides, through the log, so that every replica takes it back at the same point. The node
-//! itself learns of it when it catches up, and its channels hear [`super::ChannelEvent::Revoked`].
+//! Each queue's leader proposes this through the log, so all replicas requeue at the same index. When the lost node
+//! catches up, its channels receive [`super::ChannelEvent::Revoked`].
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::{
     session::Session,
 };
 
-/// How often to look, in ticks of the driver.
+/// Driver ticks between checks for lost nodes.
 const TICKS_PER_LOOK: u64 = 10;
 
 impl<P: Platform> Inner<P> {
@@ -51,7 +51,7 @@ impl<P: Platform> Inner<P> {
                     && !queue.state.consumers().any(|key| key.channel.session == lost);
                 if silent(lost.node) && queue.state.holds_for(lost) && !overlooked && !queue.pending.contains(told) {
                     if named.insert(lost.node) {
-                        tracing::info!("{} is silent: what its clients hold goes back to the queues", lost.node);
+                        tracing::info!("{} is unreachable: requeuing the unacked messages of its clients", lost.node);
                     }
                     queue.pending.push(Operation::GiveUp { lost }, OPERATION_BYTES);
                     found = true;
@@ -63,7 +63,8 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Queues that live on one node: what a silent one's clients hold here goes back, and what lives there is gone.
+    /// Handles transient queues when a node has been unreachable for `limit`. Its clients' unacked messages are
+    /// requeued, and the queues that it hosts are deleted.
     fn give_up_transient(&self, limit: std::time::Duration) {
         let silent = |session: Session| session != self.session && self.links.silence(session.node) >= limit;
         self.take_back(silent);
@@ -83,7 +84,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// A node that chance makes look lost, although it is not.
+    /// Returns a random peer to treat as lost, if the `NodeSuspected` chaos point fires.
     fn suspect(&self) -> Option<NodeId> {
         let members: Vec<NodeId> = self.meta.borrow().state.members().collect();
         let others: Vec<NodeId> = members.into_iter().filter(|node| *node != self.session.node).collect();

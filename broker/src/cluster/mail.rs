@@ -1,8 +1,7 @@
-//! Letters between the sessions of two nodes: in order, each exactly once, for as long as both sessions last.
+//! Ordered, exactly-once messages between the sessions of two nodes, for as long as both sessions last.
 //!
-//! Links drop what they cannot send. So letters are numbered and sent again until the other end says that it has them,
-//! with the means that commands to groups have. What a session had to say to one that is over is dropped: nothing is
-//! left there that it could concern.
+//! Links may drop frames. So messages are numbered and resent until acknowledged, by the same mechanism as commands to
+//! groups. Messages for an ended session are discarded, because the state that they refer to no longer exists.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +20,14 @@ use crate::{
     session::{Admission, Session, Sessions},
 };
 
-/// What one session has to say to another.
+/// A message from one node's session to another's.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Letter {
-    /// An operation on a queue that lives with the receiver.
+    /// An operation on a transient queue hosted by the receiver.
     Ask { group: GroupId, operation: Operation },
-    /// What a channel of the receiver is to hear.
+    /// An event for one of the receiver's channels.
     Tell { channel: u64, event: ChannelEvent },
-    /// The queue does not live with the sender (any more).
+    /// The sender does not host the queue, or no longer does.
     Gone { group: GroupId },
     /// An operation that the receiver applies only if the queue belongs to `vhost`. Needs [`level::VHOST_IN_MAIL`].
     AskInVhost { group: GroupId, operation: Operation, vhost: String },
@@ -36,11 +35,11 @@ pub(super) enum Letter {
 
 #[derive(Debug, Serialize, Deserialize)]
 enum Parcel {
-    /// Consecutive letters, numbered from `first`.
+    /// Consecutive messages, numbered from `first`.
     Letters { from: Session, to: Session, first: u64, letters: Vec<Letter> },
-    /// `by` has all letters of `from` up to `last`.
+    /// Session `by` acknowledges all messages of `from` up to `last`.
     Received { from: Session, by: Session, last: u64 },
-    /// The session that the letters were for is over.
+    /// The destination session has ended.
     Over { session: Session },
 }
 
@@ -51,14 +50,15 @@ pub(super) struct Mail {
 }
 
 impl Mail {
-    /// Bytes on their way to `session`.
+    /// Returns the bytes queued for `session` and not yet acknowledged.
     pub(super) fn bytes_to(&self, session: Session) -> usize {
         self.outgoing.get(&session).map_or(0, Pending::bytes)
     }
 }
 
 impl Letter {
-    /// The letter in the form that a node of `peer_level` decodes. `None` if that depends on a level that is unknown.
+    /// Converts the message to a form that a node at `peer_level` can decode. Returns `None` if the level is needed but
+    /// unknown.
     fn for_level(&self, peer_level: Option<u32>) -> Option<Self> {
         match self {
             Self::AskInVhost { group, operation, .. } if peer_level? < level::VHOST_IN_MAIL => {
@@ -89,13 +89,13 @@ impl<P: Platform> Inner<P> {
         self.flush();
     }
 
-    /// Sends what waits, as far as the window allows.
+    /// Sends queued peer messages, as far as the send window allows.
     pub(super) fn send_mail(&self) {
         let now = self.platform.now();
         let mut mail = self.mail.borrow_mut();
         for (&to, outgoing) in &mut mail.outgoing {
             for Gathered { first, operations, .. } in outgoing.gather(now) {
-                // Before the first handshake with the node, the parcel counts as lost and is sent again later.
+                // Before the first handshake with the node, the batch counts as lost and is resent later.
                 let peer_level = self.links.level(to.node);
                 let Some(letters) = operations.into_iter().map(|it| it.for_level(peer_level)).collect() else { break };
                 self.post(to.node, &Parcel::Letters { from: self.session, to, first, letters });
@@ -103,7 +103,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Sends everything again that `lost` picks.
+    /// Calls `rewind` on each session's outgoing queue, and schedules a flush if any call returns true.
     pub(super) fn send_mail_again(&self, lost: impl Fn(Session, &mut Pending<Letter>) -> bool) {
         let mut again = false;
         for (&to, outgoing) in &mut self.mail.borrow_mut().outgoing {
@@ -126,7 +126,7 @@ impl<P: Platform> Inner<P> {
                 let skip = match admission {
                     Admission::Apply { .. } if self.platform.sabotaged(Sabotage::MailTwice) => 0,
                     Admission::Apply { skip, .. } => skip,
-                    // What is missing comes again.
+                    // The sender will resend from the first missing message.
                     Admission::Gap { .. } => letters.len(),
                     Admission::Outdated => return,
                 };
@@ -144,15 +144,15 @@ impl<P: Platform> Inner<P> {
                 self.flush();
             }
             Ok(Parcel::Over { session }) if session.node == from => self.end_session(session),
-            Ok(_) => tracing::warn!(%from, "dropped mail that contradicts itself"),
-            Err(error) => tracing::error!(%from, %error, "dropped mail that does not decode"),
+            Ok(_) => tracing::warn!(%from, "dropped a peer message with a mismatched session"),
+            Err(error) => tracing::error!(%from, %error, "dropped a peer message that cannot be decoded"),
         }
     }
 
-    /// Nothing more will come from that session, nor reach it.
+    /// Discards the outgoing messages and local state for a session that has ended.
     pub(super) fn end_session(&self, session: Session) {
         if session == self.session {
-            tracing::warn!("this node was silent for too long: the queues that lived here are gone");
+            tracing::warn!("this node was unreachable for too long: the cluster deleted its transient queues");
         }
         self.mail.borrow_mut().outgoing.remove(&session);
         self.forget_session(session);
@@ -176,7 +176,7 @@ impl<P: Platform> Inner<P> {
 
     fn post(&self, to: NodeId, parcel: &Parcel) {
         let payload = postcard::to_stdvec(parcel).expect("plain structs in memory always encode").into();
-        // What is dropped here is sent again.
+        // A dropped frame is covered by a later resend.
         self.links.send(to, &Frame::Mail { payload });
     }
 }

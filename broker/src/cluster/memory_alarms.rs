@@ -8,7 +8,8 @@ use std::time::Duration;
 use super::{Cluster, Inner};
 use crate::platform::{GroupId, NodeId, Platform};
 
-/// How often a blocked publisher checks the alarm. It also ends when the node falls silent, which is not notified.
+/// How often a blocked publisher checks the alarm. Polling is needed because the alarm also ends, without a
+/// notification, when the node becomes unreachable.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl<P: Platform> Inner<P> {

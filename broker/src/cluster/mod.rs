@@ -1,11 +1,11 @@
-//! What the client side of a node sees of the cluster: local reads of the metadata, operations on queues, effects.
+//! The cluster interface for a node's client connections: local metadata reads, queue operations and their effects.
 //!
-//! A client may connect to any node. Whatever it asks of a queue becomes an operation of this node's session with
-//! that queue's group; the operation is resent until this node has seen it applied in its own replica of the log, so
-//! a change of leader neither loses nor repeats it. Results and deliveries arrive as [`ChannelEvent`]s.
+//! A client may connect to any node. Each request to a queue becomes a numbered operation in this node's session with
+//! the queue's Raft group. The node resends the operation until its own replica has applied it, so a leader change
+//! neither loses nor repeats it. Results and deliveries arrive as [`ChannelEvent`]s.
 //!
-//! Every node holds a replica of every durable queue: voters up to the queue's group size, learners beyond it. Other
-//! queues live on the node that their client is connected to ([`transient`]).
+//! Every node has a replica of every durable queue. Replicas are voters up to the queue's group size, and learners
+//! beyond it. Other queues exist only on the declaring client's node ([`transient`]).
 
 mod apply;
 mod barrier;
@@ -69,7 +69,7 @@ use crate::{
     storage::Pages,
 };
 
-/// What a client channel hears from the queues that it uses.
+/// An event sent from a queue to a client channel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChannelEvent {
     /// The operation that `Cluster::submit` numbered `sequence` was applied.
@@ -83,8 +83,8 @@ pub enum ChannelEvent {
         consumer: u64,
         delivery: Delivery,
     },
-    /// The cluster took away what this channel held in the queue, and its consumers, because this node was out of
-    /// reach for too long. Unacked deliveries from `group` will go to someone else; consumers must be attached again.
+    /// The queue removed this channel's consumers and requeued its unacked deliveries, because this node was
+    /// unreachable for too long. The consumers must be attached again.
     Revoked {
         group: GroupId,
     },
@@ -92,27 +92,28 @@ pub enum ChannelEvent {
     QueueDeleted {
         group: GroupId,
     },
-    /// The queue lived on one node, and went with it.
+    /// The queue was transient and was lost with its home node.
     QueueLost {
         group: GroupId,
     },
-    /// The node of a private queue is silent, so nobody knows what became of operations without an outcome. The queue
-    /// may answer again later. No node says this to another.
+    /// The home node of a private queue is unreachable, so the outcomes of pending operations are unknown. The queue
+    /// may respond again later. Never sent between nodes.
     Unreachable {
         group: GroupId,
     },
-    /// This node's replica of the queue is behind, and its disk has no room to catch up. No node says this to another.
+    /// This node's replica of the queue lags and lacks the disk space to catch up. Never sent between nodes.
     Behind {
         group: GroupId,
     },
 }
 
-/// How a node deals with silence in the cluster.
+/// Timeouts and other settings of a node's cluster layer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// Operations not applied for this long are proposed again.
     pub resend_after: Duration,
-    /// A node that was silent for this long loses what its clients hold in queues.
+    /// After a node is unreachable for this long, its clients' unacked messages are requeued and their consumers
+    /// removed.
     pub node_lost_after: Duration,
     /// See [`crate::node::Config::password_memory`].
     pub password_memory: u32,
@@ -141,22 +142,22 @@ struct Inner<P: Platform> {
     mail: RefCell<Mail>,
     channels: RefCell<Channels>,
     leaders: RefCell<BTreeMap<GroupId, NodeId>>,
-    /// The driver knows that there is something to propose.
+    /// Whether a flush request is already queued for the driver.
     flushing: Cell<bool>,
-    /// Wakes those who wait for a backlog to shrink.
+    /// Wakes tasks that wait for operations to be applied or resources to be freed.
     applied: Notify,
-    /// Wakes whoever takes care of dead letters.
+    /// Wakes the task that forwards dead letters.
     died: Notify,
     ticks: Cell<u64>,
     barriers: Barriers,
     clients: Clients,
     room: Room,
-    /// For so many more ticks publishers wait, since an older cluster of the same founders is there.
+    /// Remaining ticks for which publishers are blocked because an older cluster with the same founders was detected.
     veto_ticks: Cell<u64>,
     pages: OnceCell<Pages<P::Disk>>,
     /// See [`Cluster::is_leaving`].
     leaving: Cell<bool>,
-    /// Wakes those who wait for that to change.
+    /// Notified when `leaving` changes or this node is removed from the cluster.
     left: Notify,
 }
 
@@ -170,14 +171,14 @@ struct Queue {
     state: QueueState,
     traffic: Traffic,
     pending: Pending<Operation>,
-    /// Operations whose outcome a planted bug has told already, or keeps to itself.
+    /// Sequences of operations whose outcome a planted bug has sent early or suppresses.
     told: BTreeSet<u64>,
-    /// The hash of the policies that the queue was last seen to go by.
+    /// The hash of the policy set that the queue's rules were last found to match.
     ruled_by: Option<u64>,
 }
 
 impl<P: Platform> Cluster<P> {
-    /// The cluster that `founders` began as `session`'s node sees it, before anything was applied.
+    /// Creates this node's view of the cluster, with `founders` as members and no entries applied.
     pub fn new(
         platform: P,
         config: ClusterConfig,
@@ -225,23 +226,25 @@ impl<P: Platform> Cluster<P> {
         &self.inner.platform
     }
 
-    /// This run of this node.
+    /// Returns the session that identifies the current process of this node.
     pub fn session(&self) -> Session {
         self.inner.session
     }
 
-    /// All nodes of the cluster, sorted, as far as the metadata is applied here.
+    /// Returns the sorted cluster members according to the local metadata.
     pub fn nodes(&self) -> Vec<NodeId> {
         self.inner.meta.borrow().state.members().collect()
     }
 
-    /// The metadata as far as it is applied here. Do not hold it across an await.
+    /// Borrows the local replica of the metadata. Do not hold the borrow across an await.
     pub fn meta(&self) -> Ref<'_, MetaState> {
         Ref::map(self.inner.meta.borrow(), |meta| &meta.state)
     }
 
-    /// Changes the metadata and waits until the change is applied here. Cancel-safe: the change goes on without its
-    /// asker. It pends as long as the metadata has no leader within reach.
+    /// Submits a metadata change and waits until this node has applied it. Waits indefinitely while no metadata leader
+    /// is reachable.
+    ///
+    /// Cancel-safe: the change proceeds if the future is dropped.
     pub async fn change_meta(&self, operation: MetaOperation) -> MetaOutcome {
         if let MetaOperation::AddVhost { name } = &operation
             && let Err(refusal) = self.meta().check_new_vhost(name)
@@ -258,7 +261,7 @@ impl<P: Platform> Cluster<P> {
         self.inner.flush();
         match outcome.await {
             Ok(outcome) => outcome,
-            // The node is ending: whether the change will be applied is nobody's to say.
+            // The node is shutting down, and the outcome of the change is unknown.
             Err(_) => std::future::pending().await,
         }
     }
@@ -267,20 +270,22 @@ impl<P: Platform> Cluster<P> {
         &self.inner.driver
     }
 
-    /// Who is connected to this node.
+    /// Returns this node's client connections.
     pub(crate) fn clients(&self) -> &Clients {
         &self.inner.clients
     }
 
-    /// Opens a client channel: its id, unique in this session, and what it hears.
+    /// Opens a client channel. Returns its id, which is unique in this session, and its event stream.
     pub fn open_channel(&self) -> (u64, Events<P>) {
         let (id, events) = self.inner.channels.borrow_mut().open();
         (id, Events::new(self.clone(), events))
     }
 
-    /// Submits an operation to a queue; returns its sequence. The result comes to the operation's channel as
-    /// [`ChannelEvent::Outcome`] once it is applied here, which may take as long as the queue has no leader within
-    /// reach. A queue that does not exist (any more) answers with [`ChannelEvent::QueueDeleted`], and sequence 0.
+    /// Submits an operation to a queue and returns its sequence number.
+    ///
+    /// The operation's channel receives [`ChannelEvent::Outcome`] once this node has applied it, which requires a
+    /// reachable leader. If the queue does not exist, the channel receives [`ChannelEvent::QueueDeleted`] and the
+    /// sequence number is 0.
     pub fn submit(&self, group: GroupId, operation: Operation) -> u64 {
         let inner = &self.inner;
         if group.is_transient() {
@@ -309,8 +314,8 @@ impl<P: Platform> Cluster<P> {
         sequence
     }
 
-    /// Declares a queue that lives and goes with this session, and with `connection` if it is exclusive to one; its
-    /// group, and whether it is new.
+    /// Declares a transient queue that ends with this session, or with `connection` if it is exclusive. Returns its
+    /// group and whether it was created.
     pub(crate) async fn declare_transient(
         &self,
         name: &str,
@@ -323,7 +328,7 @@ impl<P: Platform> Cluster<P> {
         loop {
             let (name, spec) = (name.to_owned(), spec.clone());
             match self.change_meta(MetaOperation::DeclareTransient { name, spec, group, connection }).await {
-                // Asked again after its answer was lost, it finds itself.
+                // This also covers a retry after a missed outcome, which finds the queue from the first attempt.
                 MetaOutcome::Queue { group: declared, .. } if declared == group => return (group, true),
                 MetaOutcome::Queue { group: other, .. } => {
                     self.inner.close_transient(group, false);
@@ -334,14 +339,14 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// A connection has ended: so do the queues that are exclusive to it. Waits until their names are free.
+    /// Deletes the exclusive queues of a closed connection, and waits until their names can be reused.
     pub(crate) async fn end_exclusive(&self, connection: u64) {
         if self.inner.end_exclusive(connection) {
             self.change_meta(MetaOperation::Barrier).await;
         }
     }
 
-    /// Closes a client channel: every queue that it used takes back what it held.
+    /// Closes a client channel. Every queue that it used requeues the channel's unacked messages.
     pub fn close_channel(&self, channel: u64) {
         let mut groups = self.inner.channels.borrow_mut().close(channel);
         if self.platform().sabotaged(Sabotage::CloseForgetsHeld) {
@@ -365,7 +370,7 @@ impl<P: Platform> Cluster<P> {
         self.inner.leaders.borrow().get(&group).copied()
     }
 
-    /// Whether the queue has nothing ready in this node's own replica, however far behind that may be.
+    /// Returns whether the local replica of the queue has no ready messages. The replica may be stale.
     pub(crate) fn looks_empty(&self, group: GroupId) -> bool {
         self.inner.queues.borrow().get(&group).is_some_and(|queue| queue.state.ready_count() == 0)
     }
@@ -378,8 +383,8 @@ impl<P: Platform> Cluster<P> {
         self.inner.queues.borrow().get(&group).map_or(0, |queue| queue.pending.bytes())
     }
 
-    /// Waits until this node has seen the operation applied that [`Cluster::submit`] numbered `sequence`, or the queue
-    /// is gone. Cancel-safe.
+    /// Waits until the operation that [`Cluster::submit`] numbered `sequence` is applied locally, or the queue is
+    /// deleted. Cancel-safe.
     pub(crate) async fn applied(&self, group: GroupId, sequence: u64) {
         let waits = || {
             let pending = |queue: &Queue| !queue.pending.has_applied(sequence);
@@ -398,21 +403,21 @@ impl<P: Platform> Cluster<P> {
         }
     }
 
-    /// What the replication driver needs of this node's state machines.
+    /// Returns the interface through which the replication driver accesses this node's state machines.
     pub fn host(&self) -> Rc<ClusterHost<P>> {
         Rc::new(ClusterHost::new(Rc::clone(&self.inner)))
     }
 }
 
 impl<P: Platform> Inner<P> {
-    /// Lets the driver know, once, that there is something to propose.
+    /// Asks the driver to propose pending operations, unless a request is already queued.
     fn flush(&self) {
         if !self.flushing.replace(true) {
             self.driver.flush();
         }
     }
 
-    /// Proposes everything again that was submitted to the group and not applied.
+    /// Resends all operations submitted to the group and not yet applied.
     fn propose_again(&self, group: GroupId) {
         if self.platform.sabotaged(Sabotage::NoResend) {
             return;
@@ -428,8 +433,8 @@ impl<P: Platform> Inner<P> {
         self.flush();
     }
 
-    /// Names the cluster after this node's disk, as the first leader of its metadata. Of several names the first
-    /// counts.
+    /// Proposes this node's disk id as the cluster id, if none is set. Called by the metadata leader. The first
+    /// committed proposal wins.
     fn name_cluster(&self) {
         let mut meta = self.meta.borrow_mut();
         let named = meta.pending.contains(|operation| matches!(operation, MetaOperation::Name { .. }));
@@ -444,7 +449,7 @@ impl<P: Platform> Inner<P> {
     }
 }
 
-/// What an operation weighs beside its payload, in bytes.
+/// The estimated size of an operation without its payload, in bytes.
 const OPERATION_BYTES: usize = 64;
 
 fn bytes_of(operation: &Operation) -> usize {

@@ -1,8 +1,8 @@
-//! The numbers of queues that live on one node.
+//! Generates unique, unpredictable numbers for transient queues.
 //!
-//! They are in the names that the broker makes up for reply queues, and whoever knows such a name can publish there
-//! from any virtual host. So nobody is to guess the next one from his own. Each number comes once: counting goes
-//! through a permutation (a Feistel network with four rounds) whose key no other session has.
+//! The numbers appear in the generated names of reply queues, and knowing such a name lets a client publish to the
+//! queue. So one number must not reveal the next. A counter is passed through a permutation (a four-round Feistel
+//! network) with a per-session key, so no number repeats.
 
 use ring::digest;
 
@@ -13,7 +13,7 @@ pub(super) struct Numbers {
 }
 
 impl Numbers {
-    /// `draw` is asked once, for the key.
+    /// Returns the next number. The first call uses `draw` to generate the key.
     pub(super) fn next(&mut self, draw: impl FnOnce() -> u64) -> u32 {
         let key = *self.key.get_or_insert_with(draw);
         self.made = self.made.wrapping_add(1);

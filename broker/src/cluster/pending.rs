@@ -1,21 +1,20 @@
-//! What this node's session has submitted to one group and not yet seen applied in its own replica.
+//! Operations that this node's session has submitted to one group and not yet applied locally.
 //!
-//! Operations are numbered as they come and proposed in order, several to a command. Whatever is not applied in time,
-//! or was proposed to a leader that is no more, is proposed again from the first unapplied one; the state machine
-//! drops what it has seen. So duplicates in the log are bounded by one window per change of leader, and by a wait that
-//! doubles otherwise.
+//! Operations are numbered on submission and proposed in order, batched into commands. After a timeout or a leader
+//! change, proposing restarts at the first unapplied operation. The state machine discards duplicates. Duplicates in
+//! the log are limited to one window per leader change, and by exponential backoff otherwise.
 //!
-//! A copy of a large fanout is withheld until [`super::fanout`] releases it. Nothing behind it is proposed before that.
+//! A copy of a large fanout is withheld until [`super::fanout`] releases it. Later operations wait for it.
 
 use std::{collections::VecDeque, rc::Rc, time::Duration};
 
 use crate::{budget::Charge, replication::to_commit};
 
-/// A command holds no more than this many operations and, unless a single one is larger, this many bytes.
+/// Limits on the operations and bytes in one command. A single operation may exceed the byte limit.
 const COMMAND_OPERATIONS_MAX: usize = 256;
 const COMMAND_BYTES_MAX: usize = 256 << 10;
 
-/// What may be proposed and not yet applied, in bytes, and in operations.
+/// Limits on the bytes and operations in flight (proposed and not yet applied).
 const WINDOW_BYTES: usize = 8 << 20;
 const WINDOW_OPERATIONS: usize = 16 * COMMAND_OPERATIONS_MAX;
 
@@ -41,17 +40,17 @@ pub(super) struct Pending<T> {
 
 struct Resend {
     after: Duration,
-    /// The current wait: doubles while nothing moves.
+    /// The current resend timeout. It doubles after each resend without progress.
     wait: Duration,
-    /// When something was last applied, or proposed with nothing before it.
+    /// When an operation was last applied, or was proposed while none was in flight.
     moved: Duration,
 }
 
-/// Consecutive operations, to be one command.
+/// Consecutive operations that form one command.
 pub(super) struct Gathered<'a, T> {
     pub(super) first: u64,
     pub(super) operations: Vec<&'a T>,
-    /// About what they take together.
+    /// The estimated total size of the operations.
     pub(super) bytes: usize,
 }
 
@@ -96,7 +95,7 @@ impl<T: Clone> Pending<T> {
         self.has_applied(self.released)
     }
 
-    /// Whether an operation that `wanted` picks is not withheld itself, but waits behind one that is.
+    /// Returns whether an operation that matches `wanted` is blocked only by an earlier withheld operation.
     pub(super) fn unreleased_blocks(&self, wanted: impl Fn(&T) -> bool) -> bool {
         let mut behind = (self.first..).zip(&self.operations).skip(self.proposable());
         behind.any(|(sequence, (operation, _))| self.withheld.binary_search(&sequence).is_err() && wanted(operation))
@@ -126,12 +125,12 @@ impl<T: Clone> Pending<T> {
         self.operations.iter().any(|(operation, _)| found(operation))
     }
 
-    /// All operations up to `sequence` are applied.
+    /// Removes the operations up to and including `sequence`, which have been applied.
     pub(super) fn applied(&mut self, sequence: u64, now: Duration) {
         while self.pop_applied(sequence, now).is_some() {}
     }
 
-    /// The same; returns those that were pending, with their sequences.
+    /// Removes and returns the operations up to and including `sequence`, with their sequence numbers.
     pub(super) fn take_applied(&mut self, sequence: u64, now: Duration) -> Vec<(u64, T)> {
         std::iter::from_fn(|| self.pop_applied(sequence, now)).collect()
     }
@@ -155,12 +154,12 @@ impl<T: Clone> Pending<T> {
         Some((self.first - 1, operation))
     }
 
-    /// What is to be proposed now, as far as the window allows.
+    /// Returns the batches that fit in the window, and marks them as proposed.
     pub(super) fn gather(&mut self, now: Duration) -> Vec<Gathered<'_, T>> {
         self.gather_by(COMMAND_OPERATIONS_MAX, now)
     }
 
-    /// The same, in commands of no more than `operations_max` operations.
+    /// Like [`Self::next_batches`], with at most `operations_max` operations per batch.
     pub(super) fn gather_by(&mut self, operations_max: usize, now: Duration) -> Vec<Gathered<'_, T>> {
         let mut gathered = Vec::new();
         while self.may_propose() {
@@ -174,7 +173,7 @@ impl<T: Clone> Pending<T> {
                 operations.push(operation);
                 bytes += size;
             }
-            // What follows says nothing of what went before: that may be lost.
+            // A new proposal must not restart the timer for earlier proposals, which may be lost.
             if self.proposed == 0 {
                 self.resend.moved = now;
             }
@@ -190,24 +189,24 @@ impl<T: Clone> Pending<T> {
         self.proposed < self.proposable() && self.proposed < WINDOW_OPERATIONS && self.proposed_bytes < WINDOW_BYTES
     }
 
-    /// Takes back all proposals: whoever got them may have lost them.
+    /// Marks all operations as not proposed, so that they are resent.
     pub(super) fn rewind(&mut self) {
         self.proposed = 0;
         self.proposed_bytes = 0;
     }
 
-    /// The sequences of those proposed operations that `wanted` picks, for planted bugs.
+    /// Returns the sequences of the proposed operations that match `wanted`. Used by planted bugs.
     pub(super) fn proposed(&self, wanted: impl Fn(&T) -> bool) -> Vec<u64> {
         let proposed = (self.first..).zip(self.operations.range(..self.proposed));
         proposed.filter(|(_, (operation, _))| wanted(operation)).map(|(sequence, _)| sequence).collect()
     }
 
-    /// Whether something is proposed and nothing was ever applied, for planted bugs.
+    /// Returns whether operations are in flight and none has ever been applied. Used by planted bugs.
     pub(super) fn is_untried(&self) -> bool {
         self.first == 1 && self.proposed > 0
     }
 
-    /// Submits what is proposed once more, under new numbers: a planted bug.
+    /// Planted bug: resubmits the proposed operations with new sequence numbers.
     pub(super) fn renumber(&mut self) {
         let proposed: Vec<(T, usize)> = self.operations.range(..self.proposed).cloned().collect();
         for (operation, bytes) in proposed {
@@ -215,7 +214,7 @@ impl<T: Clone> Pending<T> {
         }
     }
 
-    /// Takes back all proposals if none was applied for too long; whether it did.
+    /// Marks all operations for resending if the resend timeout has expired. Returns whether it had.
     pub(super) fn rewind_if_stuck(&mut self, now: Duration) -> bool {
         let wait = self.resend.wait + to_commit(self.proposed_bytes);
         let stuck = self.proposed > 0 && now.saturating_sub(self.resend.moved) >= wait;
@@ -294,7 +293,7 @@ mod tests {
             pending.push(turn, 10);
             pending.gather(step * turn);
         }
-        assert!(pending.rewind_if_stuck(RESEND), "nothing was applied for as long as it may take");
+        assert!(pending.rewind_if_stuck(RESEND), "the resend timeout has expired");
         assert_eq!(sequences(pending.gather(RESEND)), [(1, vec![0, 1, 2, 3, 4])]);
     }
 

@@ -1,6 +1,6 @@
-//! Policies reach the queues: once they say something else about one, that becomes an operation in its log.
+//! Applies policy changes to queues, as operations in each affected queue's log.
 //!
-//! A queue begins with what policies said when it was declared, so that there is no moment without them.
+//! A new queue starts with the policies in force at its declaration, so it never runs without them.
 
 use super::{Inner, OPERATION_BYTES};
 use crate::{
@@ -10,8 +10,10 @@ use crate::{
 };
 
 impl<P: Platform> Inner<P> {
-    /// Sees to the queues that this node is responsible for. To be called when policies change, and at each tick: by
-    /// then it may lead others. If the patterns are costly, the remaining queues wait for the next call.
+    /// Updates the queues that this node leads or hosts to match the policies.
+    ///
+    /// Called when policies change, and on every tick because leadership may have moved. If pattern matching exhausts
+    /// its budget, the remaining queues wait for the next call.
     pub(super) fn apply_policies(&self) {
         let mut found = false;
         let budget = MatchBudget::for_one_tick();
@@ -55,7 +57,7 @@ impl<P: Platform> Inner<P> {
     }
 }
 
-/// Whether the queue does what these arguments say.
+/// Returns whether the queue's rules already match `arguments`.
 pub(super) fn goes_by(state: &QueueState, arguments: &Arguments) -> bool {
     state.rules().with(arguments) == *state.rules()
 }

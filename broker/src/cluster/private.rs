@@ -1,8 +1,8 @@
-//! Queues that the metadata does not need to know: exclusive ones that the broker has named.
+//! Private queues: server-named exclusive queues that are not recorded in the metadata.
 //!
-//! Their names say where they live, so every node can publish to them, and nobody but their connection may do anything
-//! else with them. So they are declared and gone without a word to other nodes, which is what reply queues need. One
-//! that is to be bound to an exchange is registered first.
+//! The name encodes the home node, so any node can publish to the queue. Only the owning connection may use it in other
+//! ways. Declaring and deleting it therefore needs no communication between nodes, which suits reply queues. A private
+//! queue is registered in the metadata before it is bound to an exchange.
 //!
 //! Only the home node knows the virtual host of such a queue. Other nodes send the client's virtual host with each
 //! operation, and the home node compares the two.
@@ -16,17 +16,17 @@ use crate::{
     session::Session,
 };
 
-/// What names that the broker makes up begin with.
+/// The prefix of server-generated queue names.
 pub(crate) const GENERATED: &str = "amq.gen-";
-/// The same for where replies go that are sent without a queue of their own.
+/// The prefix of direct reply-to queue names.
 pub(crate) const REPLIES: &str = "amq.rabbitmq.reply-to.";
 
-/// The name of the `number`th queue of a session. Incarnations are never used again, so no later queue has it.
+/// Builds a private queue's name from its session and number. The name is unique because incarnations are never reused.
 fn name(prefix: &str, Session { node, incarnation }: Session, number: u32, between: char) -> String {
     format!("{prefix}{:x}{between}{incarnation:x}{between}{number:x}", node.0)
 }
 
-/// The session and the group of a queue that is called so.
+/// Extracts the session and group from a private queue's name.
 fn parse(name: &str) -> Option<(Session, GroupId)> {
     let place = name.strip_prefix(GENERATED).or_else(|| name.strip_prefix(REPLIES))?;
     let mut numbers = place.split(['-', '.']).map(|digits| u64::from_str_radix(digits, 16));
@@ -39,21 +39,21 @@ fn parse(name: &str) -> Option<(Session, GroupId)> {
     Some((session, GroupId::transient(session, u32::try_from(number).ok()?)))
 }
 
-/// Whether the name says where its queue lives.
+/// Returns whether `name` has the form of a private queue's name.
 pub(crate) fn is_private(name: &str) -> bool {
     parse(name).is_some()
 }
 
 impl<P: Platform> Cluster<P> {
-    /// A name for a queue that the metadata knows. It does not say where the queue is, or others would look for it
-    /// there.
+    /// Generates a random name for a queue recorded in the metadata. The name must not encode a home node, or peers
+    /// would treat the queue as private.
     pub(crate) fn shared_name(&self) -> String {
         format!("{GENERATED}{:016x}{:016x}", self.platform().random(), self.platform().random())
     }
 
-    /// A name that no queue has had, or will have unless it is made with [`Self::declare_private`].
+    /// Generates a unique name for use with [`Self::declare_private`].
     pub(crate) fn private_name(&self, prefix: &str) -> String {
-        // To topic patterns and permissions, a dot begins another word.
+        // Prefer hyphens: topic patterns and permissions treat a dot as a word separator.
         let between = if self.all_have(level::HYPHENS) { '-' } else { '.' };
         name(prefix, self.session(), self.next_number(), between)
     }
@@ -65,7 +65,7 @@ impl<P: Platform> Cluster<P> {
         group
     }
 
-    /// A private queue of this session.
+    /// Looks up a private queue of this session by name.
     pub(crate) fn private_queue(&self, name: &FullName) -> Option<QueueRecord> {
         let (session, group) = parse(name.name())?;
         let transient = self.inner.transient.borrow();
@@ -73,11 +73,12 @@ impl<P: Platform> Cluster<P> {
         Some(QueueRecord { group, spec: spec.clone(), home: Home::Node { session, connection } })
     }
 
-    /// What a private queue's name leads to, to be used with [`Cluster::submit`]. Whether one of another session is
-    /// still there, only that session knows; that one of this session is gone, this node does. `None`: the name is no
-    /// private queue's.
+    /// Resolves a private queue's name to a group for [`Cluster::submit`].
     ///
-    /// The virtual host in `key` is ignored. The caller checks [`Self::is_outside`], and uses a channel that is
+    /// Returns `None` if the name is not private, and `Some(None)` if the queue is known not to exist. For another
+    /// session's queue, a group is returned without checking that the queue still exists.
+    ///
+    /// The virtual host in `key` is ignored. The caller checks [`Self::is_in_other_vhost`], and uses a channel that is
     /// confined with [`Self::confine_channel`].
     pub(crate) fn private_group(&self, key: &str) -> Option<Option<GroupId>> {
         let name = split(key).1;
@@ -95,7 +96,7 @@ impl<P: Platform> Cluster<P> {
         Some(Some(group))
     }
 
-    /// Whether the queue lives on this node and belongs to another virtual host than `vhost`.
+    /// Returns whether the queue is hosted on this node and belongs to a virtual host other than `vhost`.
     pub(crate) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
         group.is_transient() && self.inner.is_outside(group, vhost)
     }
@@ -106,19 +107,19 @@ impl<P: Platform> Cluster<P> {
         self.inner.channels.borrow_mut().confine(channel, vhost);
     }
 
-    /// Whether the queue lives on another node alone, which knows best if it is there still.
+    /// Returns whether `group` is a transient queue not hosted on this node. Only its home node knows whether it still
+    /// exists.
     pub(crate) fn is_foreign(&self, group: GroupId) -> bool {
         group.is_transient() && self.inner.transient.borrow().state_here(group).is_none()
     }
 
-    /// Whether it is a private queue of a node that has been silent for too long.
+    /// Returns whether `group` is a private queue whose home node has been unreachable for `node_lost_after`.
     pub(crate) fn is_unreachable(&self, group: GroupId) -> bool {
         let silent = |session: Session| self.inner.links.silence(session.node) >= self.inner.config.node_lost_after;
         self.inner.transient.borrow().session_of(group).is_some_and(silent) && self.meta().queue_of(group).is_none()
     }
 
-    /// Has the metadata know a private queue of this session, before anything that is asked of the metadata from now
-    /// on.
+    /// Registers a private queue of this session in the metadata, ahead of any metadata change submitted later.
     pub(crate) fn register(&self, name: &FullName, QueueRecord { group, spec, home }: QueueRecord) {
         if let Home::Node { connection, .. } = home
             && self.inner.transient.borrow_mut().register(group)
@@ -131,7 +132,7 @@ impl<P: Platform> Cluster<P> {
 }
 
 impl<P: Platform> Inner<P> {
-    /// See [`Cluster::is_outside`].
+    /// See [`Cluster::is_in_other_vhost`].
     pub(super) fn is_outside(&self, group: GroupId, vhost: &str) -> bool {
         let transient = self.transient.borrow();
         transient.made_here(group).is_some_and(|(key, ..)| !self.meta.borrow().state.belongs_to(key, vhost))
@@ -147,8 +148,8 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Nobody waits any longer for private queues of sessions that have fallen silent. They are not gone by that: their
-    /// owners go on using them if the node comes back.
+    /// Stops waiting for outcomes from the private queues of unreachable sessions. The queues are not deleted: their
+    /// owners can keep using them if the node returns.
     pub(super) fn give_up_foreign(&self, silent: impl Fn(Session) -> bool) {
         let lost = self.transient.borrow().introduced(silent);
         let known = |group: &GroupId| self.meta.borrow().state.queue_of(*group).is_some();

@@ -73,7 +73,7 @@ impl Replicas {
         }
     }
 
-    /// Activates all replicas if the policies have another hash than at the last call.
+    /// Activates all replicas if the policy hash has changed since the last call.
     pub(super) fn activate_for_policies(&mut self, hash: u64) {
         if std::mem::replace(&mut self.policies, hash) != hash {
             self.active.append(&mut self.idle);
@@ -81,7 +81,7 @@ impl Replicas {
         }
     }
 
-    /// Makes the replicas idle that have no work left. Only the leader of a queue checks its policies.
+    /// Marks replicas with no work left as idle. Only the leader of a queue checks its policies.
     pub(super) fn retire(&mut self, leads: impl Fn(GroupId) -> bool) {
         let policies = self.policies;
         let is_idle = |group: &GroupId, queue: &mut Box<Queue>| {

@@ -12,7 +12,7 @@ use crate::{platform::NodeId, replication::DiskReport};
 /// How long a claim waits for the reports of other nodes.
 const CLAIM_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a refusal or a claim counts after its last attempt. Waiting messages are tried again about once a second.
+/// How long a refusal or a claim stays valid after the last attempt. Blocked messages retry about once a second.
 const ATTEMPT_LIFETIME: Duration = Duration::from_secs(2);
 
 /// A node's share is at least this fraction of `--disk-free-limit`, so that small messages never need a claim.
@@ -119,7 +119,7 @@ impl Reservations {
         })
     }
 
-    /// Takes the last reports of all connected peers. `submitted_bytes` are this node's.
+    /// Stores the latest disk reports of the connected peers. `submitted_bytes` is this node's unapplied backlog.
     pub(super) fn update_peers(&mut self, reports: BTreeMap<NodeId, DiskReport>, submitted_bytes: u64) {
         self.peers.retain(|node, (known, _)| reports.get(node) == Some(known));
         for (node, report) in reports {
@@ -135,7 +135,7 @@ mod tests {
 
     const NODES: [NodeId; 2] = [NodeId(1), NodeId(2)];
 
-    /// Each node measures its disk, the second finds room for 100 bytes, and both get the other's report.
+    /// Exchanges disk reports between two nodes. The first disk is unlimited, and the second has 100 bytes free.
     fn exchange(nodes: &mut [Reservations; 2], submitted: [u64; 2], now: Duration) {
         for (from, to, free) in [(1, 0, 100), (0, 1, u64::MAX)] {
             let report = nodes[from].measured(free, submitted[from], 0, now).expect("a disk has a limit");

@@ -1,8 +1,9 @@
-//! How much room a node has for messages, in memory and on disk, and who waits until there is more.
+//! Tracks a node's memory and disk usage, and raises the alarms that block publishers.
 //!
-//! Every node has a replica of every queue. Most of what waits in one goes to disk as it comes, and the rest with a
-//! snapshot; so if memory runs short, the queues that take the most are asked for one. If messages come faster than
-//! that, or the disk is nearly full, publishers have to wait: all nodes would run out of it at once.
+//! Most of a queue's backlog is paged out on arrival, and the rest at the next snapshot. So when memory is short, the
+//! queues that use the most take a snapshot. Publishers are blocked if messages arrive faster than that frees memory,
+//! or if a disk is nearly full. Every node has a replica of every queue, so all nodes would otherwise run out of space
+//! together.
 
 use std::{
     cell::{Cell, RefCell},
@@ -21,53 +22,57 @@ use crate::{
     storage::Pages,
 };
 
-/// How often to look after the disk, at least.
+/// The maximum time between checks of free disk space.
 const DISK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The disk is looked after as soon as this part of what it has to spare may have come: twice as much is written, to
-/// the log and to pages.
+/// Free space is rechecked once new messages may have used 1/N of the space above the limit. Each message counts twice,
+/// for the log and for its page.
 const LOOKS: u64 = 8;
 
-/// Less than this part of a file is not worth a look.
+/// An early disk check requires new data of at least 1/N of a page file.
 const LOOKS_IN_A_FILE: u64 = 16;
 
-/// While a disk is nearly full, this part of what it must have left may be copied from queue to queue in a second.
+/// During a disk alarm, copying between queues is limited to 1/N of `--disk-free-limit` per second.
 const COPYING_PART: u64 = 8;
 
-/// And so many bytes in any case.
+/// The lowest limit on copying between queues, in bytes per second.
 const COPYING_RATE_MIN: u64 = 64 << 10;
 
-/// What a follower catches up with must leave this part of what the disk must have left: the log goes on meanwhile.
+/// A follower that is catching up must leave 1/N of `--disk-free-limit` free for ongoing log writes.
 const KEPT_PART: u64 = 4;
 
-/// After so many of these, to look for files with few pages.
+/// Sparse page files are compacted once in this many [`DISK_INTERVAL`]s.
 const GATHER_INTERVALS: u64 = 10;
 
-/// A queue that has less in memory is not worth a snapshot, in bytes.
+/// A queue with fewer bytes in memory is normally not snapshotted to free memory.
 const HEAVY_BYTES_MIN: u64 = 64 << 10;
 
-/// That is so unless many such queues would fill the memory together, and take at least so many bytes: half of the
-/// least memory that a node can have, or its publishers could wait for queues that are all too short to move.
+/// Small queues are also snapshotted once they exceed an equal share of the paging threshold. This is the minimum total
+/// to share out.
+///
+/// It is half of the smallest `--memory`. With a higher value, queues that are all too small to page out could block
+/// publishers.
 const LIGHT_BYTES_MIN: u64 = 512 << 10;
 
-/// Pages that nobody needs any more may fill so many files before anybody looks for them.
+/// A snapshot is retaken to free unused pages only if its pages fill at least this many files, unless the disk is
+/// nearly full.
 const WASTED_FILES: u64 = 2;
 
-/// Deliveries that wait for their channel may keep this fraction of `--memory` alive.
+/// Deliveries buffered for channels may keep 1/N of `--memory` allocated.
 const QUEUED_DELIVERIES_DIVISOR: u64 = 4;
 
-/// What the messages on this node take.
+/// This node's memory and disk usage, limits and alarms.
 pub(super) struct Room {
     /// Bytes of bodies and properties in memory, over all queues.
     messages: Cell<u64>,
-    /// What they may take before queues are asked to move them to disk.
+    /// The message bytes in memory above which queues are paged out.
     messages_max: Cell<u64>,
     disk_is_low: Cell<bool>,
-    /// Another node's disk is: what is published here goes there, too.
+    /// Whether a peer's disk is nearly full. Messages published here are replicated to that disk too.
     others_are_low: Cell<bool>,
-    /// What the disk must have left.
+    /// The minimum free disk space, in bytes.
     disk_min: Cell<u64>,
-    /// Bytes that have come since the disk was looked after, and how many may come until it is again.
+    /// Log bytes applied since the last disk check. Exceeding `check_after_bytes` triggers another check.
     came: Cell<u64>,
     may_come: Cell<u64>,
     due: Notify,
@@ -75,7 +80,7 @@ pub(super) struct Room {
     pub(super) fanouts: Fanouts,
     /// The other nodes whose transient queues fill their memory.
     pub(super) memory_alarms: RefCell<BTreeSet<NodeId>>,
-    /// The contents of deliveries that wait for their channel.
+    /// The memory budget for deliveries buffered for channels.
     pub(super) queued_deliveries: Rc<Budget>,
 }
 
@@ -99,13 +104,13 @@ impl Default for Room {
 }
 
 impl Room {
-    /// A queue holds `after` in place of `before` in memory. Whether that is less.
+    /// Records that a queue's memory use changed from `before` to `after` bytes. Returns whether it decreased.
     pub(super) fn change(&self, before: u64, after: u64) -> bool {
         self.messages.set(self.messages.get() + after - before);
         after < before
     }
 
-    /// The log has so many bytes more.
+    /// Counts new log bytes, and triggers a disk check once enough have accumulated.
     pub(super) fn comes(&self, bytes: usize) {
         self.came.set(self.came.get() + bytes as u64);
         if self.came.get() > self.may_come.get() {
@@ -127,12 +132,12 @@ impl Room {
     }
 }
 
-/// Why publishers have to wait.
+/// The reason why publishers are blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shortage {
     Memory,
     Disk,
-    /// See [`super::veto`].
+    /// An older cluster with the same founders was detected. See [`super::split_brain`].
     Veto,
 }
 
@@ -141,7 +146,8 @@ impl<P: Platform> Inner<P> {
         self.room.messages.get() + self.pages.get().map_or(0, Pages::unwritten_bytes)
     }
 
-    /// To be called at each tick: the queues that take the most memory move it to disk, if there is too little.
+    /// If memory is short, requests snapshots of the largest queues, which pages out their messages. Called on every
+    /// tick.
     pub(super) fn keep_memory(&self) {
         self.platform.holds(self.contents());
         if !self.room.is_short_of_memory() {
@@ -160,7 +166,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// The queues whose snapshots keep pages that they have little use for.
+    /// Returns the queues whose latest snapshot pins many pages that are no longer needed.
     fn wasteful(&self) -> Vec<GroupId> {
         let Some(pages) = self.pages.get() else { return Vec::new() };
         let on_disk = |state: &QueueState| state.bytes() - state.bytes_in_memory();
@@ -175,7 +181,7 @@ impl<P: Platform> Inner<P> {
 }
 
 impl<P: Platform> Cluster<P> {
-    /// Bytes that this node's queues hold in memory, with those on their way to disk.
+    /// Returns the message bytes in memory, including pages not yet written.
     pub(crate) fn contents(&self) -> u64 {
         self.inner.contents()
     }
@@ -185,8 +191,8 @@ impl<P: Platform> Cluster<P> {
         self.inner.room.disk_is_low.get()
     }
 
-    /// What the node is short of, if its queues may hold `bytes` in memory. All nodes are short of disk if one is, as
-    /// in RabbitMQ: each has its replicas.
+    /// Returns the active alarm, given a memory limit of `bytes`. As in RabbitMQ, a disk alarm on one node applies to
+    /// all nodes, because each stores replicas.
     pub(crate) fn shortage(&self, bytes: u64) -> Option<Shortage> {
         if self.inner.veto_ticks.get() > 0 {
             return Some(Shortage::Veto);
@@ -197,12 +203,12 @@ impl<P: Platform> Cluster<P> {
         (self.contents() > bytes).then_some(Shortage::Memory)
     }
 
-    /// Publishers have to wait as long as the disk has fewer bytes left.
+    /// Returns the free disk space, in bytes, below which publishers are blocked.
     pub(crate) fn disk_min(&self) -> u64 {
         self.inner.room.disk_min.get()
     }
 
-    /// How many bytes a second may be copied from queue to queue; `None`: any, since no disk is nearly full.
+    /// Returns the limit on copying between queues in bytes per second, or `None` if there is no disk alarm.
     pub(crate) fn copying_rate(&self) -> Option<u64> {
         let room = &self.inner.room;
         room.is_short_of_disk().then(|| (room.disk_min.get() / COPYING_PART).max(COPYING_RATE_MIN))
@@ -214,7 +220,7 @@ impl<P: Platform> Cluster<P> {
         self.copying_rate().unwrap_or(u64::MAX).min(room.may_come.get()).min(room.fanouts.window_bytes())
     }
 
-    /// Whether nothing may be copied to this queue until its consumers have taken some of what it has.
+    /// Returns whether copying to this queue must pause during a disk alarm, until consumers reduce its backlog.
     pub(crate) fn must_shrink_first(&self, group: GroupId) -> bool {
         let has_more = |bytes| self.inner.queues.borrow().get(&group).is_some_and(|it| it.state.ready_bytes() > bytes);
         self.copying_rate().is_some_and(has_more)
@@ -246,15 +252,15 @@ impl<P: Platform> Cluster<P> {
         self.inner.room.due.notify_one();
     }
 
-    /// Waits until it is short of nothing. Cancel-safe.
+    /// Waits until no alarm is active, given a memory limit of `bytes`. Cancel-safe.
     pub(crate) async fn has_room(&self, bytes: u64) {
         while self.shortage(bytes).is_some() {
             self.inner.applied.notified().await;
         }
     }
 
-    /// Starts to enforce the limits. Queues move to disk what exceeds half of `memory`, and publishers wait while the
-    /// disk has less than `disk_min` left. Both are in bytes.
+    /// Starts the tasks that enforce resource limits. Queues are paged out above half of `memory`, and publishers are
+    /// blocked below `disk_min` of free space. Both are in bytes.
     pub(crate) fn keep_room(&self, memory: u64, disk_min: u64) {
         self.inner.room.messages_max.set(memory / 2);
         self.inner.room.fanouts.set_memory(memory);
@@ -284,7 +290,7 @@ impl<P: Platform> Cluster<P> {
                 }
             }
         });
-        // This may take long, and the disk has to be watched meanwhile.
+        // Page compaction can be slow, so it runs in its own task to avoid delaying disk checks.
         let inner = Rc::clone(&self.inner);
         self.platform().spawn("gather", async move {
             for interval in 1.. {
@@ -299,12 +305,13 @@ impl<P: Platform> Cluster<P> {
 }
 
 impl<P: Platform> Inner<P> {
-    /// Finds out whether the disk is nearly full, and when to look again.
+    /// Measures free disk space, updates the disk alarm and sets the threshold for the next check.
     async fn look_after_disk(&self, disk_min: u64) {
-        // A disk that cannot say is not full.
+        // If free space is unknown, treat it as unlimited.
         let free = self.platform.disk().free().await.ok().flatten().unwrap_or(u64::MAX);
         let Some(pages) = self.pages.get() else { return };
-        // Some files can be written over. What is in memory comes to the disk as well, with its queue's next snapshot.
+        // Recyclable files count as free space. Messages in memory count as used, because the next snapshot writes
+        // them.
         let queues = self.queues.borrow();
         let stored = queues.iter().filter(|(group, _)| !group.is_transient());
         let in_memory: u64 = stored.map(|(_, queue)| queue.state.bytes_in_memory()).sum();
@@ -327,7 +334,7 @@ impl<P: Platform> Inner<P> {
             (spare / LOOKS / 2).max(pages.file_bytes() / LOOKS_IN_A_FILE)
         });
         let kept = disk_min / KEPT_PART;
-        // Only if publishers wait does a snapshot that had no room here become smaller.
+        // A declined snapshot also raises the alarm, because its queue only shrinks if publishers are blocked.
         let low = spare == 0 && disk_min > 0 || room.wanted_bytes() > 0;
         self.links.report_disk(low, report);
         room.measured((disk_min > 0).then(|| unused.saturating_sub(kept)), low || self.lacks_disk_space());
@@ -349,7 +356,8 @@ impl<P: Platform> Inner<P> {
         self.queues.borrow().active().map(|(_, queue)| queue.pending.bytes() as u64).sum()
     }
 
-    /// Whether a message on any node waits for disk space. Logs and spare files then give back all that they can.
+    /// Returns whether a message on any node is waiting for disk space. If so, logs are compacted and spare files
+    /// deleted.
     fn lacks_disk_space(&self) -> bool {
         self.room.reservations.borrow().any_lacks_space(self.platform.now())
     }
@@ -374,7 +382,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Moves the last pages out of files that hold little else.
+    /// Moves the remaining live pages out of sparse files, so that the files can be freed.
     async fn gather_pages(&self) {
         let Some(pages) = self.pages.get() else { return };
         let least = if self.platform.chance(Chaos::PagedEarly) { 0 } else { WASTED_FILES * pages.file_bytes() / 8 };

@@ -1,4 +1,4 @@
-//! What a node knows of its queues beyond the metadata: how full they are, and how much has gone through them.
+//! Queue depths and message counters, as seen by this node.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,17 @@ use crate::{
     routing::QueueSpec,
 };
 
-/// How many messages have gone through a queue since this node runs, as far as its replica has seen them: what a
-/// snapshot brought was not counted.
+/// A queue's message counters since this node started. Entries skipped by installing a snapshot are not counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traffic {
     pub published: u64,
-    /// Handed out, to consumers and by `basic.get`.
+    /// Messages delivered to consumers or by `basic.get`.
     pub delivered: u64,
-    /// Of these, how many not for the first time.
+    /// Deliveries of messages that had been delivered before.
     pub redelivered: u64,
-    /// Gone for good: acked, rejected, dropped.
+    /// Messages permanently removed: acked, rejected or dropped.
     pub settled: u64,
-    /// Of those handed out, how many by `basic.get`; nodes do not say it of each other's queues.
+    /// Deliveries by `basic.get`. Not sent between nodes.
     #[serde(skip)]
     pub got: u64,
 }
@@ -42,7 +41,7 @@ impl Traffic {
         }
     }
 
-    /// Both together.
+    /// Returns the sum of two sets of counters.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
         Self {
@@ -55,24 +54,23 @@ impl Traffic {
     }
 }
 
-/// A queue as it is now.
+/// A queue's current depth, size and counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStatus {
     pub ready: u64,
-    /// Handed out and not acked.
+    /// Messages delivered and not yet acked.
     pub unacked: u64,
     pub consumers: u64,
-    /// Of bodies and properties.
+    /// The total size of message bodies and properties.
     pub bytes: u64,
     pub traffic: Traffic,
-    /// Of bodies alone: of ready messages, and of those that are handed out. Nodes do not say it of each other's
-    /// queues.
+    /// Body bytes of ready messages and of unacked messages, in that order. Not sent between nodes.
     #[serde(skip)]
     pub bodies: [u64; 2],
-    /// How many bytes of messages are in memory, likewise.
+    /// Message bytes in memory. Not sent between nodes.
     #[serde(skip)]
     pub bytes_in_memory: u64,
-    /// Given up, and not yet in all queues that they go to, likewise.
+    /// Dead letters not yet forwarded to all their target queues. Not sent between nodes.
     #[serde(skip)]
     pub dead_letters: u64,
 }
@@ -92,23 +90,23 @@ impl QueueStatus {
     }
 }
 
-/// A queue that lives on one node.
+/// The name, declaration and status of a transient queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LocalQueue {
-    /// As the metadata would call it.
+    /// The full name, in the form used by the metadata.
     pub name: String,
     pub spec: QueueSpec,
     pub status: QueueStatus,
 }
 
 impl<P: Platform> Cluster<P> {
-    /// This node's replica of a queue, however far behind that may be; `None` if it has none.
+    /// Returns the status of the local replica, which may be stale, or `None` if there is no replica.
     pub(crate) fn queue_status(&self, group: GroupId) -> Option<QueueStatus> {
         let queues = self.inner.queues.borrow();
         queues.get(&group).map(|queue| QueueStatus::of(&queue.state, queue.traffic))
     }
 
-    /// The queues that live on this node alone.
+    /// Returns the transient queues hosted on this node.
     pub(crate) fn local_queues(&self) -> Vec<LocalQueue> {
         self.inner.transient.borrow().all_here()
     }

@@ -1,5 +1,4 @@
-//! Planted bugs of how operations get to their queues, and what snapshots say of them. Each is asked for by name;
-//! without, nothing is touched.
+//! Planted bugs in operation submission and queue snapshots. Each hook does nothing unless its bug is enabled.
 
 use bytes::Bytes;
 
@@ -13,7 +12,7 @@ fn publishes(operation: &Operation) -> bool {
     matches!(operation, Operation::Publish { .. })
 }
 
-/// Spoils the order in which a command's publishes are applied, on some nodes.
+/// Planted bug: even-numbered nodes apply a command's publishes in reverse order.
 pub(super) fn applied<P: Platform>(platform: &P, operations: &mut [Operation]) {
     let here = platform.sabotaged(Sabotage::OwnOrder) && platform.node().0.is_multiple_of(2);
     if here && operations.iter().all(publishes) {
@@ -21,14 +20,14 @@ pub(super) fn applied<P: Platform>(platform: &P, operations: &mut [Operation]) {
     }
 }
 
-/// Spoils the order in which they are proposed.
+/// Planted bug: reverses a batch of publishes before it is proposed.
 pub(super) fn gathered<P: Platform>(platform: &P, operations: &mut [&Operation]) {
     if platform.sabotaged(Sabotage::ReorderBatch) && operations.iter().copied().all(publishes) {
         operations.reverse();
     }
 }
 
-/// Spoils what is to be proposed again. Whether anything still is.
+/// Applies the planted bugs that affect resending. Returns whether the resend should proceed.
 pub(super) fn proposed_again<P: Platform>(platform: &P, queue: &mut Queue) -> bool {
     if platform.sabotaged(Sabotage::ResendRenumbered) {
         queue.pending.renumber();
@@ -39,12 +38,12 @@ pub(super) fn proposed_again<P: Platform>(platform: &P, queue: &mut Queue) -> bo
     !first_batch_lost(platform, queue)
 }
 
-/// Whether what a queue was sent first is never sent again.
+/// Returns whether a planted bug prevents resending the queue's first batch.
 pub(super) fn first_batch_lost<P: Platform>(platform: &P, queue: &Queue) -> bool {
     platform.sabotaged(Sabotage::FirstBatchLost) && queue.pending.is_untried()
 }
 
-/// Spoils the state that a snapshot brought.
+/// Applies the planted bugs that lose queue settings when a snapshot is restored.
 pub(super) fn restored<P: Platform>(platform: &P, state: &mut QueueState) {
     if platform.sabotaged(Sabotage::SnapshotServesAll) {
         state.forget_single_active();
@@ -55,7 +54,7 @@ pub(super) fn restored<P: Platform>(platform: &P, state: &mut QueueState) {
 }
 
 impl<P: Platform> Inner<P> {
-    /// The snapshot that a bug takes of a queue, if one does.
+    /// Returns a faulty snapshot of the queue if a planted snapshot bug is enabled.
     pub(super) fn spoilt_snapshot(&self, group: GroupId) -> Option<Bytes> {
         if self.platform.sabotaged(Sabotage::SnapshotEmpty) {
             return Some(QueueState::default().snapshot());
@@ -67,7 +66,7 @@ impl<P: Platform> Inner<P> {
         Some(queues.get(&group).map(|queue| queue.state.clone().without_counts().snapshot()).unwrap_or_default())
     }
 
-    /// Spoils an operation that was submitted a moment ago, for `channel`.
+    /// Applies the planted bugs that duplicate a newly submitted publish or confirm it early.
     pub(super) fn submitted(
         &self,
         group: GroupId,
@@ -87,7 +86,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// A copy of an operation, if [`Self::submitted`] needs one.
+    /// Clones `operation` if a bug in [`Self::sabotage_submit`] needs a copy.
     pub(super) fn copied(&self, operation: &Operation) -> Option<Operation> {
         let wanted = [Sabotage::PublishTwice, Sabotage::ConfirmBeforeMajority];
         wanted.into_iter().any(|bug| self.platform.sabotaged(bug)).then(|| operation.clone())

@@ -1,9 +1,11 @@
-//! Queues that live on one node, without a log: those that are not durable, and exclusive ones.
+//! Transient queues: non-durable or exclusive queues, which exist on one node and have no log.
 //!
-//! They are the same state machine as replicated ones, and each operation is applied at once. Their names are in the
-//! metadata, so that every node can route to them; operations from other nodes come by [`mail`](super::mail), and so do
-//! the answers. A queue is made here before its name is known to anybody, so whoever asks for one that is not here asks
-//! too late. They go with their session, or when the metadata gives the session up.
+//! They use the same state machine as replicated queues, but apply each operation immediately. Their names are in the
+//! metadata, so every node can route to them. Other nodes send operations and receive results as [peer
+//! messages](super::peer_messages).
+//!
+//! A queue is created before its name is published, so a request for an unknown queue means that it was deleted. A
+//! queue is deleted when its session ends or the metadata expires the session.
 
 use std::collections::BTreeMap;
 
@@ -22,29 +24,29 @@ use crate::{
 pub(super) struct Transient {
     numbers: Numbers,
     here: BTreeMap<GroupId, Here>,
-    /// Queues that are gone for everybody, until what they had given up has arrived where dead letters go.
+    /// Deleted queues that are kept until their dead letters have been forwarded.
     departed: BTreeMap<GroupId, Here>,
-    /// Queues of other sessions that this one has asked for something.
+    /// Queues hosted by other sessions that this session has used.
     elsewhere: BTreeMap<GroupId, Elsewhere>,
 }
 
 struct Here {
-    /// Its key, which includes its virtual host.
+    /// The queue's full name, including its virtual host.
     name: String,
     spec: QueueSpec,
     state: QueueState,
     traffic: Traffic,
-    /// The connection that it is exclusive to.
+    /// The owning connection, if the queue is exclusive.
     connection: Option<u64>,
-    /// The metadata knows it, or is about to.
+    /// Whether the queue has been submitted to the metadata.
     registered: bool,
-    /// The hash of the policies that it goes by.
+    /// The hash of the policy set last applied to the queue.
     ruled_by: u64,
 }
 
 pub(super) struct Elsewhere {
     session: Session,
-    /// The number of the last operation that was submitted, and of the last one whose outcome is known.
+    /// The sequence of the last operation submitted. `answered` is the last sequence with a known outcome.
     submitted: u64,
     answered: u64,
 }
@@ -58,12 +60,13 @@ fn arguments_in_force(policies: &Policies, name: &str, spec: &QueueSpec) -> Argu
 }
 
 impl Transient {
-    /// The queues of this node whose state `wanted` picks.
+    /// Returns the local queues whose state matches `wanted`.
     pub(super) fn picked(&self, wanted: impl Fn(&QueueState) -> bool) -> Vec<GroupId> {
         self.here.iter().filter(|(_, queue)| wanted(&queue.state)).map(|(group, _)| *group).collect()
     }
 
-    /// The queues of this node about which policies now say something else, and what. Stops when `budget` is spent.
+    /// Returns the local queues whose rules no longer match the policies, with their new arguments. Stops when `budget`
+    /// is spent.
     pub(super) fn ruled_otherwise(&mut self, policies: &Policies, budget: &MatchBudget) -> Vec<(GroupId, Arguments)> {
         let mut changed = Vec::new();
         for (&group, queue) in self.here.iter_mut().filter(|(_, queue)| queue.ruled_by != policies.hash()) {
@@ -84,7 +87,7 @@ impl Transient {
         self.here.values().chain(self.departed.values()).map(|queue| queue.state.bytes_in_memory()).sum()
     }
 
-    /// All queues of this node.
+    /// Returns the status of every transient queue on this node.
     pub(super) fn all_here(&self) -> Vec<LocalQueue> {
         let local = |queue: &Here| LocalQueue {
             name: queue.name.clone(),
@@ -94,53 +97,54 @@ impl Transient {
         self.here.values().map(local).collect()
     }
 
-    /// A queue of this node, with its name.
+    /// Returns the name and state of a local queue.
     pub(super) fn state_here(&self, group: GroupId) -> Option<(String, &QueueState)> {
         self.here.get(&group).map(|queue| (queue.name.clone(), &queue.state))
     }
 
-    /// The queues of this node that have dead letters, with their names; those that are gone too.
+    /// Returns the local queues that have dead letters to forward, including deleted queues.
     pub(super) fn with_letters(&self) -> impl Iterator<Item = (GroupId, String, &QueueState)> {
         let all = self.here.iter().chain(&self.departed).filter(|(_, queue)| queue.state.has_dead_letters());
         all.map(|(group, queue)| (*group, queue.name.clone(), &queue.state))
     }
 
-    /// As [`Self::state_here`], also of a queue that is gone but for its dead letters.
+    /// Like [`Self::local_state`], but also finds a deleted queue that still has dead letters.
     pub(super) fn state_or_remains(&self, group: GroupId) -> Option<(String, &QueueState)> {
         self.state_here(group).or_else(|| self.departed.get(&group).map(|queue| (queue.name.clone(), &queue.state)))
     }
 
-    /// The number of the next queue; `draw` gives a number that nobody can guess.
+    /// Returns the number for the next queue. `draw` must return an unpredictable value.
     pub(super) fn next_number(&mut self, draw: impl FnOnce() -> u64) -> u32 {
         self.numbers.next(draw)
     }
 
-    /// The key and the declaration of a queue of this node, and the connection that it is exclusive to.
+    /// Returns a local queue's full name, declaration and owning connection.
     pub(super) fn made_here(&self, group: GroupId) -> Option<(&str, &QueueSpec, Option<u64>)> {
         self.here.get(&group).map(|queue| (queue.name.as_str(), &queue.spec, queue.connection))
     }
 
-    /// Whether the metadata is yet to learn of the queue: from now on it counts as known.
+    /// Marks the queue as registered in the metadata. Returns true if it was not registered before.
     pub(super) fn register(&mut self, group: GroupId) -> bool {
         self.here.get_mut(&group).is_some_and(|queue| !std::mem::replace(&mut queue.registered, true))
     }
 
-    /// From now on this session knows where the queue lives.
+    /// Records that `session` hosts the queue, and returns the queue's tracking entry.
     pub(super) fn introduce(&mut self, group: GroupId, session: Session) -> &mut Elsewhere {
         self.elsewhere.entry(group).or_insert(Elsewhere { session, submitted: 0, answered: 0 })
     }
 
-    /// The queues elsewhere whose sessions `wanted` picks.
+    /// Returns the known remote queues whose session matches `wanted`.
     pub(super) fn introduced(&self, wanted: impl Fn(Session) -> bool) -> Vec<GroupId> {
         self.elsewhere.iter().filter(|(_, queue)| wanted(queue.session)).map(|(group, _)| *group).collect()
     }
 
-    /// Where the queue lives, if that is another session.
+    /// Returns the session that hosts a remote queue.
     pub(super) fn session_of(&self, group: GroupId) -> Option<Session> {
         self.elsewhere.get(&group).map(|queue| queue.session)
     }
 
-    /// Whether any outcome was still to come. The numbers go on, as they do where the queue lives.
+    /// Stops waiting for a remote queue's outcomes, and returns whether any were outstanding. Sequence numbers are
+    /// kept, so that they stay in step with the home node.
     pub(super) fn stop_awaiting(&mut self, group: GroupId) -> bool {
         self.elsewhere
             .get_mut(&group)
@@ -153,11 +157,11 @@ impl Transient {
     }
 }
 
-/// Why clients are sent away whose queues were given up while their node could not be reached.
+/// The close reason for clients whose transient queues were deleted while their node was unreachable.
 const OUT_OF_TOUCH: &str = "this node was out of touch with its cluster, which has given up the queues that lived here";
 
 impl<P: Platform> Inner<P> {
-    /// Makes a queue on this node, which nobody knows yet.
+    /// Creates a transient queue on this node without registering it in the metadata.
     pub(super) fn make_here(&self, group: GroupId, name: &str, spec: &QueueSpec, connection: Option<u64>) {
         let (rules, ruled_by) = {
             let meta = &self.meta.borrow().state;
@@ -176,7 +180,8 @@ impl<P: Platform> Inner<P> {
         self.transient.borrow_mut().here.insert(group, queue);
     }
 
-    /// Submits an operation of this session; its number, or `None` if the queue is gone.
+    /// Submits an operation to a local or remote transient queue. Returns its sequence, or `None` if the queue does not
+    /// exist.
     pub(super) fn submit_transient(&self, group: GroupId, operation: Operation) -> Option<u64> {
         if self.transient.borrow().here.contains_key(&group) {
             return self.apply_here(group, self.session, operation);
@@ -201,7 +206,7 @@ impl<P: Platform> Inner<P> {
         Some(sequence)
     }
 
-    /// Applies an operation of `session` to a queue of this node; its number, or `None` if the queue is gone.
+    /// Applies an operation of `session` to a local queue. Returns its sequence, or `None` if the queue does not exist.
     pub(super) fn apply_here(&self, group: GroupId, session: Session, operation: Operation) -> Option<u64> {
         let (first, effects, ended) = {
             let mut transient = self.transient.borrow_mut();
@@ -229,12 +234,12 @@ impl<P: Platform> Inner<P> {
         Some(first)
     }
 
-    /// The time by which queues of this node count, and those that it leads.
+    /// Returns the wall-clock time in milliseconds, used for expiry in the queues that this node hosts or leads.
     pub(super) fn wall_millis(&self) -> u64 {
         u64::try_from(self.platform.wall().as_millis()).unwrap_or(u64::MAX)
     }
 
-    /// Whoever the effect concerns hears of it, here or elsewhere.
+    /// Sends an effect to the channel that it concerns, on this node or another.
     fn tell_effect(&self, group: GroupId, effect: Effect) {
         let (session, channel, event) = match effect {
             Effect::Outcome { session, sequence, channel, outcome } => {
@@ -264,7 +269,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// A channel of this node hears from a queue that lives elsewhere.
+    /// Passes an event from a remote queue to a local channel.
     pub(super) fn hear(&self, channel: u64, event: ChannelEvent) {
         if let ChannelEvent::Outcome { group, sequence, .. } = event
             && let Some(queue) = self.transient.borrow_mut().elsewhere.get_mut(&group)
@@ -275,7 +280,7 @@ impl<P: Platform> Inner<P> {
         self.channels.borrow().tell(channel, event);
     }
 
-    /// Ends a queue of this node, and takes its name out of the metadata.
+    /// Deletes a local queue and removes its name from the metadata.
     pub(super) fn end_here(&self, group: GroupId) {
         if let Some(name) = self.close_here(group) {
             self.meta.borrow_mut().pending.push(MetaOperation::DeleteQueue { name, group }, OPERATION_BYTES);
@@ -283,7 +288,7 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Ends all queues that are exclusive to a connection; whether the metadata knows any of them.
+    /// Deletes the exclusive queues of `connection`. Returns whether any was registered in the metadata.
     pub(super) fn end_exclusive(&self, connection: u64) -> bool {
         let transient = self.transient.borrow();
         let of_it = transient.here.iter().filter(|(_, queue)| queue.connection == Some(connection));
@@ -293,21 +298,22 @@ impl<P: Platform> Inner<P> {
         groups.iter().any(|(_, registered)| *registered)
     }
 
-    /// The metadata does not have the queue any more.
+    /// Closes a transient queue that is no longer in the metadata.
     pub(super) fn close_transient(&self, group: GroupId, lost: bool) {
         let here = self.transient.borrow().here.get(&group).map(|queue| queue.connection);
         if let Some(owner) = here.filter(|_| lost) {
             if self.platform.sabotaged(Sabotage::OwnerUntold) {
                 return;
             }
-            // Its clients would wait for ever: few heed `basic.cancel`, and most connect again and declare it anew.
+            // Close the connections, or the clients would wait indefinitely. Few handle `basic.cancel`, but most
+            // reconnect and redeclare the queue.
             self.clients.close_users(owner, group, OUT_OF_TOUCH);
         }
         self.close_here(group);
         self.close_elsewhere(group, lost);
     }
 
-    /// Drops a queue of this node, and all who use it hear so; its name, if the metadata knows that.
+    /// Drops a local queue and notifies its users. Returns its name if it was registered in the metadata.
     fn close_here(&self, group: GroupId) -> Option<String> {
         let queue = self.transient.borrow_mut().here.remove(&group)?;
         self.applied.notify_waiters();
@@ -324,8 +330,8 @@ impl<P: Platform> Inner<P> {
         name
     }
 
-    /// Applies an operation to a queue that is gone, whose effects concern nobody, and keeps the queue while it has
-    /// dead letters. Gives the operation's number.
+    /// Applies an operation to a deleted queue, discards the effects and returns the sequence. The queue is kept while
+    /// it has dead letters.
     fn keep_letters(&self, group: GroupId, mut queue: Here, operation: Operation) -> u64 {
         let (session, before) = (self.session, queue.state.bytes_in_memory());
         let first = queue.state.applied(session).unwrap_or(0) + 1;
@@ -338,21 +344,21 @@ impl<P: Platform> Inner<P> {
         first
     }
 
-    /// A queue that lived elsewhere is gone: deleted, or `lost` with its node.
+    /// Notifies local channels that a remote queue was deleted, or `lost` with its node.
     pub(super) fn close_elsewhere(&self, group: GroupId, lost: bool) {
         self.transient.borrow_mut().elsewhere.remove(&group);
         self.channels.borrow_mut().queue_gone(group, lost);
         self.applied.notify_waiters();
     }
 
-    /// A session is over: its queues are gone, and what its clients held of this node's goes back.
+    /// Cleans up after an ended session: closes its queues and requeues its clients' unacked messages in local queues.
     pub(super) fn forget_session(&self, session: Session) {
         let gone = self.transient.borrow().introduced(|of| of == session);
         gone.into_iter().for_each(|group| self.close_elsewhere(group, true));
         self.take_back(|holder| holder == session);
     }
 
-    /// Takes back from all sessions that are `lost` what they hold of this node's queues.
+    /// Requeues the unacked messages in local queues of every session that matches `lost`.
     pub(super) fn take_back(&self, lost: impl Fn(Session) -> bool) {
         let mut found: Vec<(GroupId, Session)> = Vec::new();
         for (&group, queue) in &self.transient.borrow().here {
@@ -365,7 +371,8 @@ impl<P: Platform> Inner<P> {
         }
     }
 
-    /// Submits to a queue of one node; 0 if there is none, which the channel hears then.
+    /// Submits an operation to a transient queue and returns its sequence. If the queue does not exist, notifies the
+    /// channel and returns 0.
     pub(super) fn submit_or_tell(&self, group: GroupId, operation: Operation) -> u64 {
         let channel = channel_of(&operation);
         if let Some(channel) = channel {

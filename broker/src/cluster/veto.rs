@@ -1,16 +1,16 @@
-//! A founder that began a second cluster, and hears of the first one afterwards.
+//! Blocks publishers on a founder that bootstrapped a second cluster and then discovers the original one.
 //!
-//! The first cluster's consumers will never get what is published here. So publishers have to wait as long as a member
-//! of it keeps dialling; consumers may go on, and save what was confirmed until then.
+//! Consumers of the original cluster would never receive messages published here. So publishers are blocked while any
+//! member of that cluster keeps connecting. Consumers may continue, to recover the messages already confirmed.
 
 use super::Inner;
 use crate::platform::Platform;
 
-/// For so many ticks after its last hello a member counts: longer than it takes to dial again.
+/// How many ticks publishers stay blocked after a handshake from the older cluster. Longer than the reconnect interval.
 const VETO_TICKS: u64 = 100;
 
 impl<P: Platform> Inner<P> {
-    /// To be called at each tick.
+    /// Raises or clears the split-brain alarm. Called on every tick.
     pub(super) fn heed_veto(&self) {
         let left = self.veto_ticks.get();
         if let Some(node) = self.links.take_veto() {
@@ -25,7 +25,7 @@ impl<P: Platform> Inner<P> {
         } else if left > 0 {
             self.veto_ticks.set(left - 1);
             if left == 1 {
-                tracing::info!("the older cluster is not heard any more: publishers go on");
+                tracing::info!("the older cluster has stopped connecting: publishers are unblocked");
                 self.applied.notify_waiters();
             }
         }

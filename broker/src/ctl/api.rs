@@ -1,4 +1,4 @@
-//! Requests of the HTTP API, from an operator who knows the cluster's secret.
+//! Sends management API requests over the cluster port, authenticated by the cluster secret.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ impl Api<'_> {
         self.call("GET", path, None).await
     }
 
-    /// Waits until the node that is asked takes clients.
+    /// Polls the node until it accepts clients or the timeout expires.
     pub(super) async fn await_startup(&self) -> Result<Json, String> {
         let deadline = self.asker.now() + self.within;
         loop {
@@ -34,10 +34,10 @@ impl Api<'_> {
         }
     }
 
-    /// The answer, which may be nothing.
+    /// Sends a request and returns the JSON response body, or null if the body is empty.
     ///
     /// # Errors
-    /// In the cluster's words.
+    /// Returns a message if no node responds or the status is not 2xx.
     pub(super) async fn call(&self, method: &str, path: &str, body: Option<&Json>) -> Result<Json, String> {
         let (status, answer) = self.request(method, path, body).await?;
         match status {
@@ -47,27 +47,27 @@ impl Api<'_> {
         }
     }
 
-    /// The status and the body of the answer.
+    /// Sends a request and returns the response status and body.
     ///
     /// # Errors
-    /// If no node answers.
+    /// Fails if no node responds.
     pub(super) async fn request(&self, method: &str, path: &str, body: Option<&Json>) -> Result<(u16, Json), String> {
         let body = body.map_or_else(Vec::new, |body| body.to_string().into_bytes());
         let request = Request::Api { method: method.to_owned(), path: path.to_owned(), body };
         match operator::ask(self.asker, self.cluster, &request, self.within).await {
             Ok(Reply::Api(status, body)) => Ok((status, serde_json::from_slice(&body).unwrap_or_default())),
-            Ok(other) => Err(format!("the cluster answers out of turn: {other:?}")),
+            Ok(other) => Err(format!("unexpected reply from the cluster: {other:?}")),
             Err(error) => Err(error.to_string()),
         }
     }
 }
 
-/// The reason that an error answer gives.
+/// Returns the `reason` of an error response, or else its status code.
 pub(super) fn reason(status: u16, answer: &Json) -> String {
     answer["reason"].as_str().map_or_else(|| format!("status {status}"), str::to_owned)
 }
 
-/// What a path is about.
+/// Returns the decoded name of the resource that an API path refers to.
 fn last(path: &str) -> String {
     let path = path.split('?').next().unwrap_or_default();
     let name = path.trim_end_matches("/contents").rsplit('/').next().unwrap_or_default();
@@ -78,7 +78,7 @@ pub(super) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-/// A path of the API, from its parts.
+/// Builds an `/api` path from segments, percent-encoding each.
 pub(super) fn path(parts: &[&str]) -> String {
     parts.iter().fold("/api".to_owned(), |path, part| path + "/" + &encoded(part))
 }

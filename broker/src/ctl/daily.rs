@@ -1,5 +1,4 @@
-//! What operators do every day, under the names that `rabbitmqctl` has for it. Each is a request of the HTTP API, which
-//! goes to the port where nodes meet.
+//! The `warren ctl` commands that mirror `rabbitmqctl`. Each sends management API requests over the cluster port.
 
 use std::{
     io::{self, Write},
@@ -18,26 +17,26 @@ use super::{
 
 #[derive(Subcommand)]
 pub(super) enum Daily {
-    /// Show whether anything needs a person, and how each node is.
+    /// Show cluster problems and the state of each node.
     #[command(aliases = ["cluster-status", "cluster_status"])]
     Status,
     /// Check that every node and queue can serve clients. Lists the problems, and exits with 1 if there are any.
     #[command(aliases = ["alarms", "check-alarms", "check-local-alarms", "node-health-check"])]
     Check,
-    /// See whether the cluster answers.
+    /// Check that the cluster responds.
     #[command(aliases = ["check-running", "check_running"])]
     Ping,
-    /// Wait until the node that is asked takes clients, for as long as --within says.
+    /// Wait until the contacted node accepts clients. --within sets the timeout.
     AwaitStartup,
-    /// Show who leads a queue of --vhost, who votes in it, and how far each is behind.
+    /// Show the leader, the voters and their replication lag for a queue in --vhost.
     QuorumStatus { queue: String },
-    /// Spread the leaders of queues over the nodes. They gather on few when others are restarted.
+    /// Spread queue leaders evenly over the nodes. Useful after restarts, which concentrate leaders on a few nodes.
     Rebalance {
-        /// rabbitmq-queues wants to know which queues. Here it is all of them.
+        /// The queue type, accepted for compatibility with rabbitmq-queues. All queues are always rebalanced.
         #[arg(hide = true)]
         kind: Option<String>,
     },
-    /// See whether queues would stop if the node that is asked did: then it exits with 1.
+    /// Exit with 1 if stopping the contacted node would leave a queue without a majority.
     CheckIfNodeIsQuorumCritical,
     /// List the queues of --vhost.
     ListQueues(Queues),
@@ -47,62 +46,63 @@ pub(super) enum Daily {
     ListBindings(Columns),
     /// List the consumers of --vhost.
     ListConsumers(Columns),
-    /// List who is connected, to any node.
+    /// List the client connections of all nodes.
     ListConnections(Columns),
     /// List the channels of all connections.
     ListChannels(Columns),
-    /// List the users, and what they may do over HTTP.
+    /// List the users and their tags.
     ListUsers(Columns),
-    /// List what users may configure, write to and read from in --vhost.
+    /// List the configure, write and read permissions of users in --vhost.
     ListPermissions(Columns),
-    /// List what a user may do in each virtual host.
+    /// List a user's permissions in each virtual host.
     ListUserPermissions { user: String },
     /// List the policies of --vhost.
     ListPolicies(Columns),
     /// List the virtual hosts.
     ListVhosts(Columns),
-    /// Make a queue of --vhost empty. What consumers hold stays with them.
+    /// Delete all ready messages from a queue in --vhost. Unacked deliveries are not affected.
     PurgeQueue { queue: String },
     /// Delete a queue of --vhost with its messages.
     DeleteQueue {
         queue: String,
-        /// Only if it has no messages.
+        /// Delete the queue only if it has no messages.
         #[arg(long)]
         if_empty: bool,
-        /// Only if it has no consumers.
+        /// Delete the queue only if it has no consumers.
         #[arg(long)]
         if_unused: bool,
     },
-    /// Add a user, who may do nothing yet.
+    /// Add a user with no permissions or tags.
     AddUser(Login),
-    /// Give a user another password.
+    /// Change a user's password.
     ChangePassword(Login),
-    /// See whether a password is a user's.
+    /// Check a user's password.
     AuthenticateUser(Login),
-    /// Delete a user. Its connections end.
+    /// Delete a user and close the user's connections.
     DeleteUser { user: String },
-    /// Say what a user may do over HTTP and in the console: administrator, monitoring, policymaker, management, or
-    /// nothing.
+    /// Set a user's tags, which control access to the HTTP API and console: administrator, monitoring, policymaker,
+    /// management, or none.
     SetUserTags { user: String, tags: Vec<String> },
-    /// Let a user configure, write to and read from the queues and exchanges of --vhost whose names fit: three regular
-    /// expressions.
+    /// Set a user's configure, write and read permissions in --vhost. Each is a regular expression for queue and
+    /// exchange names.
     SetPermissions { user: String, configure: String, write: String, read: String },
-    /// Keep a user out of --vhost.
+    /// Remove a user's access to --vhost.
     ClearPermissions { user: String },
-    /// Let a user write to a topic exchange of --vhost, and bind queues to it, where the routing key fits: two regular
-    /// expressions.
+    /// Restrict the routing keys that a user may publish with (write) and bind with (read) on a topic exchange in
+    /// --vhost. Each is a regular expression.
     SetTopicPermissions { user: String, exchange: String, write: String, read: String },
-    /// Let a user use all topics again, of one exchange of --vhost or of all.
+    /// Remove a user's topic restrictions for one exchange in --vhost, or for all exchanges.
     ClearTopicPermissions { user: String, exchange: Option<String> },
     /// List which topics users may write to and read from in --vhost.
     ListTopicPermissions(Columns),
-    /// Set a policy in --vhost: for the names that fit the regular expression, what the JSON object says.
+    /// Set a policy in --vhost. The JSON definition applies to the queues and exchanges whose names match the regular
+    /// expression.
     SetPolicy {
         name: String,
         pattern: String,
         #[arg(value_name = "JSON")]
         definition: String,
-        /// Of several that fit, the highest counts.
+        /// If several policies match, the policy with the highest priority applies.
         #[arg(long, default_value_t = 0, allow_negative_numbers = true)]
         priority: i64,
         #[arg(long, value_enum, default_value_t)]
@@ -117,16 +117,16 @@ pub(super) enum Daily {
         #[arg(long, value_name = "TYPE", value_parser = ["classic", "quorum"])]
         default_queue_type: Option<String>,
     },
-    /// Delete a virtual host with all that it has.
+    /// Delete a virtual host and everything in it.
     DeleteVhost { name: String },
-    /// End a client's connection, by its name in `list-connections`. Most clients connect again.
+    /// Close a connection, given its name from `list-connections`. Most clients will reconnect.
     CloseConnection { name: String, reason: Option<String> },
-    /// End all connections to --vhost.
+    /// Close all connections to --vhost.
     CloseAllConnections { reason: Option<String> },
-    /// Write users, permissions, policies, exchanges, queues and bindings as JSON, as RabbitMQ does. `serve
-    /// --definitions` and `rabbitmqadmin import` read it.
+    /// Export users, permissions, policies, exchanges, queues and bindings in RabbitMQ's JSON format, for `serve
+    /// --definitions` or `rabbitmqadmin import`.
     ExportDefinitions {
-        /// Standard output if it is left out, or `-`.
+        /// The output file. If omitted or `-`, standard output is used.
         file: Option<PathBuf>,
     },
     /// Import a definitions file. Existing queues and exchanges stay unchanged. Entries that name no virtual host go
@@ -141,13 +141,13 @@ pub(super) enum Daily {
 
 #[derive(Args)]
 pub(super) struct Queues {
-    /// Only those that the node asked leads.
+    /// List only queues whose leader is the contacted node.
     #[arg(long, conflicts_with_all = ["online", "offline"])]
     local: bool,
-    /// Only those that somebody leads.
+    /// List only queues that have a leader.
     #[arg(long, conflicts_with = "offline")]
     online: bool,
-    /// Only those that nobody leads: neither publishers nor consumers get on.
+    /// List only queues without a leader, which cannot serve publishers or consumers.
     #[arg(long)]
     offline: bool,
     #[command(flatten)]
@@ -156,12 +156,12 @@ pub(super) struct Queues {
 
 #[derive(Args)]
 pub(super) struct Columns {
-    /// What to show, such as `name messages consumers`. Without any, `--json` shows all that there is.
+    /// The columns to show, such as `name messages consumers`. If omitted, `--json` shows all fields.
     columns: Vec<String>,
     /// Write JSON, for scripts.
     #[arg(long)]
     json: bool,
-    /// The same as rabbitmqctl says it.
+    /// The output format, for compatibility with rabbitmqctl. `--formatter json` equals `--json`.
     #[arg(long, value_enum, default_value_t, hide = true)]
     formatter: Formatter,
 }
@@ -176,7 +176,8 @@ enum Formatter {
 #[derive(Args)]
 pub(super) struct Login {
     user: String,
-    /// Without it, the first line of standard input: other users of this machine see what is typed here.
+    /// The password. If omitted, it is read from the first line of standard input. A password on the command line is
+    /// visible to other users of this machine.
     password: Option<String>,
 }
 
@@ -193,7 +194,7 @@ pub(super) enum AppliesTo {
 }
 
 impl Daily {
-    /// What to print, and whether all is well.
+    /// Runs the command. Returns the text to print and whether to exit with success.
     pub(super) async fn run(self, api: &Api<'_>, vhost: &str, form: Form) -> Result<(String, bool), String> {
         let place = |kind: &str| path(&[kind, vhost]);
         let in_vhost = |kind: &str, name: &str| path(&[kind, vhost, name]);
@@ -253,7 +254,10 @@ impl Daily {
             }
             Self::AddUser(login) => {
                 if api.get(&named("users", &login.user)).await.is_ok() {
-                    return Err(format!("there is a user '{}' already: change-password gives another one", login.user));
+                    return Err(format!(
+                        "user '{}' already exists: use change-password to set a new password",
+                        login.user
+                    ));
                 }
                 let (user, password) = login.read()?;
                 let body = json!({"password": password, "tags": []});
@@ -275,7 +279,7 @@ impl Daily {
                 let mut known = api.get(&named("users", &user)).await?;
                 if known["password_hash"].is_null() {
                     return Err(format!(
-                        "'{user}' is of a node's --users: change-password first, and its tags can be set"
+                        "'{user}' is defined in a node's --users: run change-password first, then set the tags"
                     ));
                 }
                 known["tags"] = tags.into();
@@ -324,7 +328,7 @@ impl Daily {
             Self::CloseAllConnections { reason } => {
                 let all = api.get(&path(&["vhosts", vhost, "connections"])).await?;
                 for connection in all.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()) {
-                    // One that has gone meanwhile is closed, too.
+                    // Ignore errors: the client may have disconnected meanwhile.
                     close(api, connection, reason.as_deref()).await.ok();
                 }
                 done(Json::Null)
@@ -367,7 +371,7 @@ impl Columns {
         Ok((self.shown(&api.get(&place).await?, form, usual), true))
     }
 
-    /// What there is, as it was asked for.
+    /// Formats the rows with the requested columns and output format.
     fn shown(&self, all: &Json, form: Form, usual: &[&str]) -> String {
         let columns: Vec<&str> = match &self.columns[..] {
             [] => usual.to_vec(),
@@ -392,17 +396,13 @@ impl Login {
             Some(password) => password,
             None => {
                 let mut line = String::new();
-                // Who sees nothing is not there.
+                // Read the password even if the prompt cannot be written.
                 write!(io::stderr(), "password: ").ok();
                 io::stdin().read_line(&mut line).map_err(|error| format!("cannot read the password: {error}"))?;
                 line.trim_end_matches(['\r', '\n']).to_owned()
             }
         };
-        if password.is_empty() {
-            Err("a password has one character at least".to_owned())
-        } else {
-            Ok((self.user, password))
-        }
+        if password.is_empty() { Err("the password must not be empty".to_owned()) } else { Ok((self.user, password)) }
     }
 }
 

@@ -1,4 +1,4 @@
-//! `ctl import-definitions`: checks a whole file against the cluster, then sends it in pieces.
+//! `ctl import-definitions`: validates a whole file against the cluster, then sends it in batches.
 
 use std::path::Path;
 
@@ -7,16 +7,16 @@ use warren::node::{Definitions, Inventory};
 
 use super::{api::Api, table::printable};
 
-/// A request must be short, because the node reads it before it has authenticated the sender.
+/// The size limit of a batch. A request must be small, because the node reads it before authenticating the sender.
 const PIECE_BYTES: usize = 32 << 10;
 
-/// Few enough for a node to apply within the timeout of one request.
+/// The maximum number of entries per batch, so that a node can apply them within one request timeout.
 const PIECE_ITEMS: usize = 128;
 
-/// Hashing a password is slow on purpose.
+/// The maximum number of users per batch. It is low because password hashing is deliberately slow.
 const PIECE_USERS: usize = 16;
 
-/// Entries that name no virtual host are imported into `vhost`.
+/// Imports a definitions file. Entries that name no virtual host are imported into `vhost`.
 pub(super) async fn import(api: &Api<'_>, file: &Path, vhost: &str, skip_unsupported: bool) -> Result<(), String> {
     let in_file = |error: String| format!("{}: {error}", file.display());
     let text = crate::read_text("definitions", file)?;

@@ -1,4 +1,4 @@
-//! `warren ctl`: an operator's requests to a running cluster.
+//! `warren ctl`: administration commands for a running cluster.
 
 mod api;
 mod daily;
@@ -44,34 +44,34 @@ const CTL_EXAMPLES: &str = "\
   warren ctl remove-member --node n2
   warren ctl --cluster 10.0.0.1:25672,10.0.0.2:25672 shrink-queue --queue orders --node n1
 
-Any node of the cluster will do; it says who leads the queue, and that one is asked then. What rabbitmqctl does every
-day has the same name here, also with its underscores: list_queues.";
+You can contact any node: requests are redirected to the queue's leader. Common rabbitmqctl commands have the same
+names here, and can also be written with underscores: list_queues.";
 
-/// Look after a running cluster: its nodes, queues, clients and users.
+/// Manage a running cluster: its nodes, queues, clients and users.
 #[derive(Args)]
 #[command(after_help = CTL_EXAMPLES)]
 pub(crate) struct Ctl {
-    /// Where nodes of the cluster await each other, as in --peers or --cluster-listen. One is enough.
+    /// The cluster addresses of nodes, as in --peers or --cluster-listen. One address is enough.
     #[arg(long, global = true, value_name = "HOST:PORT,…", value_delimiter = ',', default_value = "127.0.0.1:25672")]
     cluster: Vec<String>,
 
-    /// How long to try.
+    /// How long to retry before giving up.
     #[arg(long, global = true, value_name = "TIME", default_value = "10s", value_parser = duration)]
     within: Duration,
 
-    /// The virtual host of queues, permissions and all else that belongs to one.
+    /// The virtual host for commands on queues, permissions and other per-vhost objects.
     #[arg(short = 'p', long, global = true, value_name = "NAME", default_value = ROOT)]
     vhost: String,
 
-    /// What the nodes know each other by, if they were started with --secret.
+    /// The file with the cluster secret. Required if the nodes were started with --secret.
     #[arg(long, global = true, value_name = "FILE")]
     secret: Option<PathBuf>,
 
-    /// What rabbitmqctl has, for scripts: there is nothing but results anyway.
+    /// Accepted for compatibility with rabbitmqctl. Has no effect, because only results are printed.
     #[arg(short, long, global = true, hide = true)]
     quiet: bool,
 
-    /// Lists without the names of their columns, as rabbitmqctl has it.
+    /// Omit column headers from lists, as rabbitmqctl does.
     #[arg(short, long, global = true, hide = true)]
     silent: bool,
 
@@ -83,63 +83,64 @@ pub(crate) struct Ctl {
 enum CtlVerb {
     #[command(flatten)]
     Daily(Daily),
-    /// Take a node out of service while you work on it: others lead its queues, and its clients have to connect
-    /// elsewhere. It goes on as a follower. A new start takes it back, too.
+    /// Take a node out of service for maintenance: transfer its queue leaderships and disconnect its clients. The node
+    /// keeps replicating as a follower. `revive` or a restart returns it to service.
     Drain {
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: NodeId,
     },
-    /// Take a node back into service.
+    /// Return a drained node to service.
     Revive {
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: NodeId,
     },
-    /// Show who leads, votes and follows in the metadata and in each queue.
+    /// Show the leader, voters and learners of the metadata and of each queue.
     Members,
-    /// Let another voter lead a queue. Nothing is lost meanwhile; publishes wait for a moment.
+    /// Transfer a queue's leadership to another voter. No messages are lost; publishes pause briefly.
     TransferLeader {
         #[arg(long)]
         queue: String,
-        /// Who leads from then on.
+        /// The node that becomes the leader.
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         to: NodeId,
     },
-    /// Give a node a vote in a queue: it must be caught up. Every node has a replica; voters decide.
+    /// Promote a node to a voter of a queue. The node must be caught up. Every node has a replica, but only voters
+    /// count towards the majority.
     GrowQueue {
         #[arg(long, required_unless_present = "all")]
         queue: Option<String>,
-        /// In every queue in which it has none, of all virtual hosts.
+        /// Promote the node in all queues of all virtual hosts.
         #[arg(long, conflicts_with = "queue")]
         all: bool,
-        /// Who votes from then on.
+        /// The node that becomes a voter.
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: NodeId,
     },
-    /// Take a node's vote in a queue away: its replica goes on without. A leader hands over first.
+    /// Demote a voter of a queue to a learner, which keeps its replica. A leader transfers leadership first.
     ShrinkQueue {
         #[arg(long)]
         queue: String,
-        /// Who votes no more from then on.
+        /// The node that stops being a voter.
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: NodeId,
     },
-    /// Let a node join the cluster: it gets a replica of every queue, and a vote in the metadata. Start it with the
-    /// cluster's --founders.
+    /// Add a node to the cluster. The node gets a replica of every queue and becomes a voter of the metadata. Start it
+    /// with the cluster's --founders.
     AddMember {
-        /// Its name, which no member had before.
+        /// The new node's name, which must never have been used in this cluster.
         #[arg(long, value_name = "NODE", value_parser = node_id)]
         node: NodeId,
-        /// Where it awaits the other nodes.
+        /// The address on which the new node listens for other nodes.
         #[arg(long, value_name = "HOST:PORT")]
         address: String,
     },
-    /// Take a node out of the cluster, for good: a learner votes in its place where there is one, what its clients
-    /// held goes back to the queues, and the node ends. Its name does not come back.
+    /// Permanently remove a node from the cluster. A learner, if available, replaces it as a voter. Its clients'
+    /// unacked messages are requeued, and the node exits. Its name cannot be reused.
     #[command(alias = "forget-cluster-node")]
     RemoveMember {
         #[arg(long, value_name = "NODE", value_parser = node_id, required_unless_present = "forgotten")]
         node: Option<NodeId>,
-        /// As rabbitmqctl takes it.
+        /// The node as a positional argument, for compatibility with rabbitmqctl.
         #[arg(value_parser = node_id, conflicts_with = "node", hide = true)]
         forgotten: Option<NodeId>,
     },
@@ -167,7 +168,7 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
             };
             return match runtime.block_on(daily.run(&api, &ctl.vhost, form)) {
                 Ok((text, well)) => {
-                    // Whoever reads it may have seen enough.
+                    // Ignore write errors, such as a pipe closed by `head`.
                     stdout().write_all(text.as_bytes()).ok();
                     if well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
                 }
@@ -192,7 +193,7 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
         CtlVerb::AddMember { node, address } => Request::AddMember { node, address },
         CtlVerb::RemoveMember { node, forgotten } => match node.or(forgotten) {
             Some(node) => Request::RemoveMember { node },
-            None => return fail("which node? --node says it"),
+            None => return fail("no node given: use --node NODE"),
         },
     };
     match runtime.block_on(operator::ask(&asker, &ctl.cluster, &request, ctl.within)) {
@@ -205,12 +206,12 @@ pub(crate) fn run(ctl: Ctl) -> ExitCode {
             if let Change::Drained { node, drained: true } = change {
                 let alone = queues::alone(&asker, &ctl.cluster, ctl.within, node);
                 runtime.block_on(alone).into_iter().for_each(|queue| {
-                    println!("but nobody else votes in {queue}, which stops with {node}: warren ctl grow-queue");
+                    println!("warning: {queue} has no other voter and stops if {node} does: run warren ctl grow-queue");
                 });
             }
             ExitCode::SUCCESS
         }
-        Ok(other) => fail(&format!("the cluster answers out of turn: {other:?}")),
+        Ok(other) => fail(&format!("unexpected reply from the cluster: {other:?}")),
         Err(error) => fail(&error.to_string()),
     }
 }
@@ -220,7 +221,7 @@ fn fail(message: &str) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// A queue's name, with its virtual host if that is not the usual one.
+/// Formats a queue's name, adding its virtual host unless that is "/".
 fn queue_name(full_name: &str) -> String {
     match split(full_name) {
         (ROOT, name) => printable(name),

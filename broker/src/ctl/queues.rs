@@ -1,4 +1,4 @@
-//! Who votes in which queue, over all queues.
+//! Inspects and changes the voters of all queues at once.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use warren::{
 
 use super::queue_name;
 
-/// Gives a node a vote in every queue in which it has none; says in how many.
+/// Promotes `node` to a voter in every queue. Returns a message with the number of changed queues.
 ///
 /// # Errors
-/// With the first refusal. What was done before stays.
+/// Stops at the first failure. Earlier promotions are not undone.
 pub(super) async fn grow_all(
     asker: &RealAsker,
     cluster: &[String],
@@ -29,7 +29,7 @@ pub(super) async fn grow_all(
     Ok(format!("{node} votes in {grown} more queue{}", if grown == 1 { "" } else { "s" }))
 }
 
-/// The queues in which nobody else votes.
+/// Returns the names of the queues whose only voter is `node`.
 pub(super) async fn alone(asker: &RealAsker, cluster: &[String], within: Duration, node: NodeId) -> Vec<String> {
     let groups = groups(asker, cluster, within).await.unwrap_or_default();
     let alone = groups.into_iter().filter(|group| group.members.voters == [node]);
@@ -39,7 +39,7 @@ pub(super) async fn alone(asker: &RealAsker, cluster: &[String], within: Duratio
 async fn groups(asker: &RealAsker, cluster: &[String], within: Duration) -> Result<Vec<GroupMembers>, String> {
     match operator::ask(asker, cluster, &Request::Members, within).await {
         Ok(Reply::Members(groups)) => Ok(groups),
-        Ok(other) => Err(format!("the cluster answers out of turn: {other:?}")),
+        Ok(other) => Err(format!("unexpected reply from the cluster: {other:?}")),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -1,4 +1,4 @@
-//! How the cluster is, in words and tables.
+//! Formats the output of `warren ctl status`, `check` and `quorum-status`.
 
 use std::time::Duration;
 
@@ -15,7 +15,8 @@ use super::{
 const SAMPLES: usize = 3;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What needs a person, and whether nothing does. `notes`: also what is no trouble.
+/// Returns a report of the cluster's problems, and whether the cluster is healthy. `notes` also includes informational
+/// findings.
 pub(super) async fn attention(api: &Api<'_>, notes: bool) -> Result<(String, bool), String> {
     let mut overview = api.get("/api/overview").await?;
     for _ in 1..SAMPLES {
@@ -46,7 +47,7 @@ pub(super) async fn attention(api: &Api<'_>, notes: bool) -> Result<(String, boo
     Ok((text, well))
 }
 
-/// Makes every node prove that it can commit.
+/// Runs the commit health check on every node, and returns the problems found.
 async fn commit_problems(api: &Api<'_>) -> Vec<Json> {
     let why = match api.request("GET", "/api/health/checks/commits", None).await {
         // An older node does not have this check.
@@ -86,7 +87,7 @@ pub(super) async fn nodes(api: &Api<'_>) -> Result<String, String> {
     Ok(table(&rows, &["node", "state", "clients", "memory", "up", "version"]))
 }
 
-/// Who leads `queue`, who votes in it, and how far each is behind.
+/// Formats a table of a queue's voters with their roles, states and replication lag.
 pub(super) fn members(queue: &Json) -> String {
     let row = |node: &Json| {
         let name = node.as_str().unwrap_or_default();

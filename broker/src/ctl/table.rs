@@ -1,8 +1,8 @@
-//! Lists of things as lines with columns.
+//! Formats JSON lists as text tables.
 
 use serde_json::Value as Json;
 
-/// A line for each of `rows`, below the names of its columns. A column may be a part of a part, as in `queue.name`.
+/// Formats `rows` as an aligned table with a header line. A column can be a dotted path, such as `queue.name`.
 pub(super) fn table(rows: &[Json], columns: &[&str]) -> String {
     let cells = rows.iter().map(|row| columns.iter().map(|column| cell(at(row, column))).collect());
     let lines: Vec<Vec<String>> =
@@ -10,16 +10,16 @@ pub(super) fn table(rows: &[Json], columns: &[&str]) -> String {
     aligned(&lines)
 }
 
-/// How lists are written.
+/// The output format of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// For people.
+    /// Columns padded with spaces, for terminals.
     Aligned,
-    /// For programs, as rabbitmqctl writes them: a tab between cells, whatever is in them.
+    /// Tab-separated cells for scripts, as rabbitmqctl prints them.
     Tabs { heads: bool },
 }
 
-/// As [`table`], in the form that whoever reads it wants.
+/// Formats `rows` as an aligned or tab-separated table.
 pub(super) fn listed(rows: &[Json], columns: &[&str], form: Form) -> String {
     let Form::Tabs { heads } = form else { return table(rows, columns) };
     let heads = heads.then(|| columns.join("\t")).into_iter();
@@ -28,21 +28,21 @@ pub(super) fn listed(rows: &[Json], columns: &[&str], form: Form) -> String {
     heads.chain(lines).map(|line| line + "\n").collect()
 }
 
-/// What is wrong with the columns, if none of `rows` has one of them.
+/// Returns a warning if a requested column exists in none of the rows.
 pub(super) fn unknown(rows: &[Json], columns: &[&str]) -> Option<String> {
     let unknown = columns.iter().find(|column| !rows.is_empty() && !rows.iter().any(|row| has(row, column)))?;
     let known: Vec<&str> = rows[0].as_object().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
-    Some(format!("'{unknown}' stays empty: there is {}", known.join(", ")))
+    Some(format!("unknown column '{unknown}' stays empty: the columns are {}", known.join(", ")))
 }
 
-/// Only these columns of each row.
+/// Returns the rows reduced to the given columns.
 pub(super) fn only(rows: &[Json], columns: &[&str]) -> Json {
     let cut =
         |row: &Json| columns.iter().map(|column| ((*column).to_owned(), at(row, column).clone())).collect::<Json>();
     rows.iter().map(cut).collect()
 }
 
-/// Lines whose cells begin below each other.
+/// Pads cells so that the columns line up.
 pub(super) fn aligned(lines: &[Vec<String>]) -> String {
     let columns = lines.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {
@@ -58,7 +58,7 @@ pub(super) fn aligned(lines: &[Vec<String>]) -> String {
     text
 }
 
-/// Text that gives a terminal no orders and stays on its line.
+/// Escapes control characters, so that the text cannot inject terminal commands or line breaks.
 pub(super) fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { c.escape_default().to_string() } else { c.to_string() }).collect()
 }

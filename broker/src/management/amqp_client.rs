@@ -1,5 +1,5 @@
-//! This node as a client of its own broker. What the HTTP API changes goes the way of every client's requests, with the
-//! same checks and the same refusals.
+//! An in-process AMQP client of this node's broker. The HTTP API makes changes through it, so they get the same checks
+//! and errors as any client's requests.
 
 use amq_protocol::protocol::{
     AMQPClass, basic, channel, confirm,
@@ -13,40 +13,40 @@ use crate::amqp::{
     codec::{self, Frame},
 };
 
-/// The one channel that is used.
+/// The number of the client's only channel.
 const CHANNEL: u16 = 1;
 
-/// What the broker answers in place of what was asked for.
+/// An error reply from the broker, or a failure of the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Refused {
-    /// AMQP's; 0 if the connection broke.
+    /// The AMQP reply code; 0 for other failures, such as a broken connection.
     pub(super) code: u16,
     pub(super) text: String,
 }
 
 impl Refused {
     fn new(code: u16, text: &str) -> Self {
-        // The code's name comes first, as in "NOT_FOUND - no queue 'a' in vhost '/'".
+        // Strip the code's name from a text such as "NOT_FOUND - no queue 'a' in vhost '/'".
         let text = text.split_once(" - ").map_or(text, |(_, text)| text);
         Self { code, text: text.to_owned() }
     }
 }
 
-/// A message as `basic.get` brings it.
+/// The result of a `basic.get`, without the message body.
 pub(super) struct Got {
     pub(super) ok: basic::GetOk,
     pub(super) properties: basic::AMQPProperties,
     pub(super) body_bytes: usize,
 }
 
-/// An open channel.
+/// An in-process AMQP connection with one open channel.
 pub(super) struct AmqpClient {
     stream: DuplexStream,
     buffer: BytesMut,
 }
 
 impl AmqpClient {
-    /// The broker takes this node's word for who the user is.
+    /// Logs in as `user` and opens a channel. In-process connections need no password.
     pub(super) async fn connect(stream: DuplexStream, user: &str, vhost: &str) -> Result<Self, Refused> {
         let mut client = Self { stream, buffer: BytesMut::new() };
         client.write(&codec::PROTOCOL_HEADER).await?;
@@ -59,7 +59,7 @@ impl AmqpClient {
         };
         client.send(0, &AMQPClass::Connection(Connection::StartOk(start_ok))).await?;
         let AMQPClass::Connection(Connection::Tune(tune)) = client.reply().await? else {
-            return Err(Refused::new(0, "the broker answers out of turn"));
+            return Err(Refused::new(0, "unexpected reply from the broker"));
         };
         let tune_ok = connection::TuneOk { channel_max: tune.channel_max, frame_max: tune.frame_max, heartbeat: 0 };
         client.send(0, &AMQPClass::Connection(Connection::TuneOk(tune_ok))).await?;
@@ -70,13 +70,13 @@ impl AmqpClient {
         Ok(client)
     }
 
-    /// Asks for something that has an answer.
+    /// Sends a synchronous method and returns its reply.
     pub(super) async fn call(&mut self, method: AMQPClass) -> Result<AMQPClass, Refused> {
         self.send(CHANNEL, &method).await?;
         self.reply().await
     }
 
-    /// Publishes, and waits until the message is safe; whether a queue has it.
+    /// Publishes a message and waits for its confirm. Returns whether it was routed to any queue.
     pub(super) async fn publish(
         &mut self,
         exchange: &str,
@@ -100,20 +100,21 @@ impl AmqpClient {
             match self.reply().await? {
                 AMQPClass::Basic(basic::AMQPMethod::Return(_)) => routed = false,
                 AMQPClass::Basic(basic::AMQPMethod::Nack(_)) => {
-                    return Err(Refused::new(0, "the queue did not take the message"));
+                    return Err(Refused::new(0, "the queue rejected the message"));
                 }
                 _ => return Ok(routed),
             }
         }
     }
 
-    /// Takes a message out of a queue, if there is one. Its body is discarded unless [`Self::body`] is called next.
+    /// Fetches a message with `basic.get`, or `None` if the queue is empty. The body is discarded unless [`Self::body`]
+    /// is called next.
     pub(super) async fn get(&mut self, queue: &str) -> Result<Option<Got>, Refused> {
         let get = basic::Get { queue: queue.into(), no_ack: false };
         let answer = self.call(AMQPClass::Basic(basic::AMQPMethod::Get(get))).await?;
         let AMQPClass::Basic(basic::AMQPMethod::GetOk(ok)) = answer else { return Ok(None) };
         let Frame::Header(_, header) = self.frame().await? else {
-            return Err(Refused::new(0, "the broker answers out of turn"));
+            return Err(Refused::new(0, "unexpected reply from the broker"));
         };
         let properties = codec::decode_properties(&header.properties)
             .map_err(|error| Refused::new(0, &format!("the message's properties are damaged: {error}")))?;
@@ -137,18 +138,18 @@ impl AmqpClient {
         self.write(&bytes).await
     }
 
-    /// Settles what [`Self::get`] brought, before anything that is asked for afterwards.
+    /// Sends an ack or nack for fetched messages. The broker handles it before any later request.
     pub(super) async fn settle(&mut self, method: basic::AMQPMethod) -> Result<(), Refused> {
         self.send(CHANNEL, &AMQPClass::Basic(method)).await
     }
 
-    /// Waits until all that was settled is settled for good.
+    /// Closes the channel, which waits until all settles are applied.
     pub(super) async fn close(mut self) -> Result<(), Refused> {
         let close = channel::Close { reply_code: 200, reply_text: "done".into(), class_id: 0, method_id: 0 };
         self.call(AMQPClass::Channel(channel::AMQPMethod::Close(close))).await.map(drop)
     }
 
-    /// The next method; the content of returned messages is skipped.
+    /// Reads the next method, skipping content frames. A close from the broker becomes an error.
     async fn reply(&mut self) -> Result<AMQPClass, Refused> {
         loop {
             return match self.frame().await? {

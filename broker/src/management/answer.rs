@@ -1,4 +1,4 @@
-//! What is answered, and the headers that every answer has.
+//! HTTP responses, and the headers that are added to all of them.
 
 use http_body_util::Full;
 use hyper::{
@@ -10,17 +10,17 @@ use serde_json::{Value as Json, json};
 
 pub(super) type Response = hyper::Response<Full<Bytes>>;
 
-/// The console's pages load nothing from elsewhere, and are no part of another's.
+/// Forbids the console to load resources from other origins or to be embedded in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 pub(super) struct Answer {
     pub(super) status: StatusCode,
-    /// A media type.
+    /// The value of the `Content-Type` header.
     pub(super) kind: &'static str,
     pub(super) body: Bytes,
     pub(super) location: Option<String>,
-    /// A browser is to ask for a name and a password.
+    /// Whether to send `WWW-Authenticate`, which makes a browser prompt for credentials.
     pub(super) asks_login: bool,
 }
 
@@ -37,7 +37,7 @@ impl Answer {
         Self { status, kind: "text/plain; charset=utf-8", body: Bytes::new(), location: None, asks_login: false }
     }
 
-    /// RabbitMQ's form of an error.
+    /// Builds an error response in RabbitMQ's JSON format.
     fn problem(status: StatusCode, error: &str, reason: &str) -> Self {
         Self { status, ..Self::json(&json!({"error": error, "reason": reason})) }
     }
@@ -74,7 +74,7 @@ impl Answer {
         Self::problem(StatusCode::UNAUTHORIZED, "not_authorised", reason)
     }
 
-    /// Why something was refused.
+    /// Returns the `reason` field of an error response.
     pub(super) fn reason(&self) -> String {
         let body: Json = serde_json::from_slice(&self.body).unwrap_or_default();
         body["reason"].as_str().unwrap_or("refused").to_owned()

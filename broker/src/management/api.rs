@@ -1,4 +1,4 @@
-//! Which path of RabbitMQ's API leads where.
+//! Routes the paths of RabbitMQ's management API to their handlers.
 
 use hyper::{Method, StatusCode};
 use serde_json::json;
@@ -7,8 +7,10 @@ use super::{Management, answer::Answer, listing::listed, request::Asked};
 use crate::{platform::Platform, routing::PolicyKey};
 
 impl<P: Platform> Management<P> {
+    /// Dispatches a request under `/api`.
+    ///
     /// # Errors
-    /// Both are answers; an error ends the work on one early.
+    /// The error is also an HTTP response, so that handlers can return early with `?`.
     pub(super) async fn api(&self, asked: &Asked, path: &[&str]) -> Result<Answer, Answer> {
         if asked.method == Method::GET || asked.method == Method::HEAD {
             return self.read(asked, path).await;
@@ -49,7 +51,7 @@ impl<P: Platform> Management<P> {
                 Ok(Answer::status(StatusCode::NO_CONTENT))
             }
             ("POST", ["nodes", name, service @ ("drain" | "revive")]) => self.drain(name, *service == "drain").await,
-            // For `warren ctl`; over HTTP whoami says as much.
+            // Used by `warren ctl authenticate-user`. HTTP clients can use `/api/whoami` instead.
             ("POST", ["users", name, "authenticate"]) => {
                 let password = asked.json()?["password"].as_str().unwrap_or_default().to_owned();
                 match self.server.is_login(name, password.as_bytes()).await {
@@ -57,7 +59,7 @@ impl<P: Platform> Management<P> {
                     false => Err(Answer::bad_request(format!("that is not the password of '{name}'"))),
                 }
             }
-            ("PUT", ["cluster-name"]) => Err(Answer::not_there_yet("other name for its cluster")),
+            ("PUT", ["cluster-name"]) => Err(Answer::not_there_yet("way to rename the cluster")),
             ("PUT", ["users", name]) => self.put_user(asked, name).await,
             ("DELETE", ["users", name]) => self.delete_user(name).await,
             ("POST", ["users", "bulk-delete"]) => self.delete_users(asked).await,
@@ -226,7 +228,7 @@ impl<P: Platform> Management<P> {
             }
             ["aliveness-test", vhost] => self.aliveness(asked, vhost).await,
             ["health", "checks", ref check @ ..] => self.check(&asked.by, check).await,
-            // What older tools ask.
+            // The legacy health check path that older tools use.
             ["healthchecks", "node"] => self.check(&asked.by, &["alarms"]).await,
             _ => Err(Answer::not_found()),
         }
@@ -253,5 +255,5 @@ fn policy_key(kind: &str, vhost: &str, name: &str) -> PolicyKey {
     PolicyKey { operator: kind == "operator-policies", vhost: vhost.to_owned(), name: name.to_owned() }
 }
 
-/// What paths call the exchange without a name.
+/// The name of the default exchange in API paths.
 pub(super) const DEFAULT_EXCHANGE: &str = "amq.default";

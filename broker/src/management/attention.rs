@@ -1,24 +1,25 @@
-//! What needs a person, the worst first: what is wrong, and what helps.
+//! Finds cluster problems that need an operator, most severe first. Each has a description and a remedy.
 
 use serde_json::{Value as Json, json};
 
 use super::{cluster_view::ClusterView, objects::has_nobody_to_spare};
 use crate::{amqp::AmqpConfig, routing::GROUP_SIZE};
 
-/// A queue that nobody reads is worth a word from so many messages on.
+/// A queue without consumers is reported once it has this many messages.
 const UNREAD: u64 = 1;
 
-/// Queues of one kind of trouble that are named.
+/// The maximum number of queues named in one problem.
 const NAMED: usize = 5;
 
-/// What helps who has no leader: the nodes that are away, or more than that.
-const START: &str = "Start the nodes that are away: it takes a majority.";
-const NEW_DISKS: &str = "All nodes answer. If this lasts, most of those that vote have lost their disks, and what was on \
-                         them may be gone: broker/README.md says more under 'When a disk is lost'.";
+/// The remedy for a missing leader when some nodes are unreachable.
+const START: &str = "Start the unreachable nodes: electing a leader needs a majority.";
+const NEW_DISKS: &str = "All nodes respond. If this persists, most voters have lost their disks, and the data on \
+                         them may be gone: broker/README.md has details under 'When a disk is lost'.";
 
-/// One of the two clusters began while nobody who knew the other one could be asked.
-const FOREIGN: &str = "Publish nothing more until you know which one has your data. Stop the nodes of the other one, empty \
-                       their data folders and start them again: they join.";
+/// The remedy when two clusters have the same founders. This happens if the second was bootstrapped while no member of
+/// the first was reachable.
+const FOREIGN: &str = "Stop publishing until you know which cluster has your data. Stop the nodes of the other one, empty \
+                       their data folders and restart them to rejoin.";
 
 const IMPORT_FAILED: &str = "Its log lists the entries. Create the missing objects, or restart it with a corrected file \
                              or --skip-unsupported.";
@@ -44,7 +45,7 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
     let remedy = if away.is_empty() { NEW_DISKS } else { START };
     if view.leaderless {
         let text =
-            "The cluster has no leader: nothing can be declared, and nodes that have just started take no clients";
+            "The cluster has no leader: nothing can be declared, and nodes that have just started refuse clients";
         say("bad", text.to_owned(), remedy);
     }
     let (count, names) = named(&|queue| queue["state"] != "running");
@@ -60,9 +61,9 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
                 away.join(", ")
             ),
             if 2 * away.len() < view.members.len() {
-                "Start it again, or take it out for good: warren ctl remove-member --node NODE."
+                "Restart the node, or remove it permanently: warren ctl remove-member --node NODE."
             } else {
-                "Start them again: the others are no majority."
+                "Restart these nodes: the remaining nodes are not a majority."
             },
         );
     }
@@ -96,7 +97,7 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
     }
     if !view.foreign.is_empty() {
         let foreign = view.foreign.iter().map(|node| node.to_string()).collect::<Vec<_>>().join(", ");
-        say("bad", format!("Another cluster of the same founders is there: {foreign}"), FOREIGN);
+        say("bad", format!("Another cluster with the same founders exists: {foreign}"), FOREIGN);
     }
     let drained: Vec<String> = view.drained.iter().map(|node| node.to_string()).collect();
     if !drained.is_empty() {
@@ -104,7 +105,7 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         say(
             if all { "bad" } else { "warn" },
             format!("Out of service: {}", if all { "every node that runs".to_owned() } else { drained.join(", ") }),
-            "Take it back once you are done: warren ctl revive --node NODE.",
+            "After maintenance, return the node to service: warren ctl revive --node NODE.",
         );
     }
     let most = view.reports.values().map(|report| report.contents).max().unwrap_or(0);
@@ -112,11 +113,11 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         say(
             "bad",
             format!(
-                "Publishers have to wait: messages take {} MB, and may take {} MB",
+                "Publishers are blocked: messages use {} MB of memory (limit {} MB)",
                 most >> 20,
                 config.contents_max >> 20
             ),
-            "Start consumers, purge what nobody needs, or give the nodes more with --memory.",
+            "Start consumers, purge unneeded queues, or raise --memory.",
         );
     }
     let full: Vec<String> =
@@ -124,8 +125,8 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
     if !full.is_empty() {
         say(
             "bad",
-            format!("Publishers have to wait: little room is left on the disk of {}", full.join(", ")),
-            "Start consumers, purge what nobody needs, or make room on the disk.",
+            format!("Publishers are blocked: disk space is low on {}", full.join(", ")),
+            "Start consumers, purge unneeded queues, or free disk space.",
         );
     }
     let (count, names) = named(&|queue| {
@@ -135,10 +136,10 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         say(
             "warn",
             format!("{} no member to spare: {names}", have(count, "queue")),
-            "One more node that fails stops it. Bring the others back.",
+            "One more node failure makes the queue unavailable. Restart the failed nodes.",
         );
     }
-    // Whoever asked for a single one has it.
+    // Do not report queues that were declared with a group size of 1.
     let alone = |queue: &Json| {
         queue["type"] == "quorum"
             && queue["members"].as_array().is_some_and(|members| members.len() == 1)
@@ -148,8 +149,8 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
     if count > 0 {
         say(
             "warn",
-            format!("{} one node that votes: {names}", have(count, "queue")),
-            "Without that node nobody can use it: warren ctl grow-queue --all --node NODE gives another one a vote.",
+            format!("{} only one voter: {names}", have(count, "queue")),
+            "The queue is unavailable if that node fails. Add a voter: warren ctl grow-queue --all --node NODE.",
         );
     }
     let blocked =
@@ -159,10 +160,10 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         say(
             "note",
             format!(
-                "{} asked to publish slower",
+                "{} blocked by backpressure",
                 if blocked == 1 { "1 client is".to_owned() } else { format!("{blocked} clients are") }
             ),
-            "A queue has not caught up with what is published to it.",
+            "A queue is not keeping up with its publishers.",
         );
     }
     let (count, names) = named(&|queue| queue["consumers"] == 0 && queue["messages"].as_u64() >= Some(UNREAD));
@@ -170,7 +171,7 @@ pub(super) fn needed(view: &ClusterView, queues: &[Json], config: &AmqpConfig) -
         say(
             "note",
             format!("{} messages and no consumers: {names}", have(count, "queue")),
-            "They stay until somebody consumes, or purges the queue.",
+            "The messages stay until they are consumed or the queue is purged.",
         );
     }
     found
@@ -214,9 +215,9 @@ mod tests {
         let alone = json!({"name": "a", "type": "quorum", "state": "running", "members": ["n1"], "online": ["n1"], "consumers": 1});
         let texts = |members: &[u64], queue: &Json| {
             let texts = texts(members, std::slice::from_ref(queue));
-            texts.into_iter().filter(|text| text.contains("votes")).collect::<Vec<_>>()
+            texts.into_iter().filter(|text| text.contains("voter")).collect::<Vec<_>>()
         };
-        assert_eq!(texts(&[1, 2, 3], &alone), ["1 queue has one node that votes: a"]);
+        assert_eq!(texts(&[1, 2, 3], &alone), ["1 queue has only one voter: a"]);
         assert!(has_nobody_to_spare(&alone, 3) && !has_nobody_to_spare(&alone, 1));
         assert_eq!(texts(&[1], &alone), Vec::<String>::new());
         let mut asked_for = alone.clone();

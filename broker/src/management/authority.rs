@@ -4,7 +4,7 @@ use serde_json::Value as Json;
 
 use crate::routing::Access;
 
-/// What a user of a node's settings has.
+/// The administrator tag. Users from a node's configuration have it implicitly.
 pub(super) const ADMINISTRATOR: &str = "administrator";
 
 pub(super) struct Authority {
@@ -21,7 +21,7 @@ impl Authority {
         Self { user, tags }
     }
 
-    /// Nobody in particular.
+    /// Returns an unauthenticated user with no tags.
     pub(super) fn nobody() -> Self {
         Self { user: String::new(), tags: Vec::new() }
     }

@@ -41,8 +41,10 @@ impl Budget {
 }
 
 impl Reservation {
+    /// Reserves `bytes` more.
+    ///
     /// # Errors
-    /// 413 if the request can never fit, 503 if it does not fit beside the other requests.
+    /// 413 if the request exceeds the whole budget; 503 if other requests are using the memory.
     pub(super) fn grow(&mut self, bytes: usize) -> Result<(), Answer> {
         if self.held.num_permits() + bytes > self.budget.total {
             let limit = self.budget.total >> 20;
@@ -54,7 +56,7 @@ impl Reservation {
         Ok(())
     }
 
-    /// Returns everything that was reserved so far.
+    /// Releases all reserved memory.
     pub(super) fn clear(&mut self) {
         *self = self.budget.reservation();
     }

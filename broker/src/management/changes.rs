@@ -1,4 +1,4 @@
-//! What the API changes: each request becomes one of an AMQP client, or of an operator.
+//! Handlers for API requests that change state. Each is translated into AMQP methods or an operator request.
 
 use amq_protocol::{
     protocol::{
@@ -31,7 +31,7 @@ use crate::{
     routing::{AccessChange, Destination, MetaOperation, Refusal, Right, full_name},
 };
 
-/// So many messages are got at once.
+/// The maximum number of messages that one HTTP get request fetches.
 const GET_MAX: u64 = 10_000;
 
 impl From<Refused> for Answer {
@@ -46,7 +46,7 @@ impl From<Refused> for Answer {
 }
 
 impl<P: Platform> Management<P> {
-    /// A channel in the name of whoever asks.
+    /// Opens an in-process AMQP channel as `user`.
     pub(super) async fn channel(&self, user: &str, vhost: &str) -> Result<AmqpClient, Answer> {
         if !self.cluster.meta().has_vhost(vhost) {
             return Err(Answer::not_found());
@@ -145,7 +145,7 @@ impl<P: Platform> Management<P> {
         };
         self.channel(&asked.by.user, vhost).await?.call(bind).await?;
         let properties = properties_key(key.as_str(), &crate::amqp::arguments(&arguments));
-        // RabbitMQ leaves the key of "no key" as it is.
+        // RabbitMQ does not percent-encode "~", which stands for an empty routing key.
         let properties = if properties == "~" { properties } else { quoted(&properties) };
         let location = format!("{}/{properties}", quoted(destination));
         Ok(Answer { location: Some(location), ..Answer::status(StatusCode::CREATED) })
@@ -165,7 +165,7 @@ impl<P: Platform> Management<P> {
         let found = {
             let meta = self.cluster.meta();
             let exchange = meta.exchange(&full_name(vhost, source)).ok_or_else(Answer::not_found)?;
-            // The key comes decoded, or as it is listed.
+            // Accept the key both decoded and percent-encoded, as listings show it.
             let named = |listed: &str| listed == key || listed == quoted(key);
             let mut bindings = exchange.bindings().iter().filter(|binding| binding.to == to);
             bindings.find(|binding| named(&properties_key(&binding.routing_key, &binding.arguments))).cloned()
@@ -187,7 +187,7 @@ impl<P: Platform> Management<P> {
         }
         let (by, wanted) = (&asked.by.user, default_queue_type(&asked.json()?)?);
         if wanted.is_some() {
-            // Whether the type changes depends on the current one.
+            // Catch up first, because the new default queue type is compared with the current one.
             self.cluster.catch_up().await;
         }
         let set_default = self.cluster.meta().change_of_default(name, wanted);
@@ -208,13 +208,13 @@ impl<P: Platform> Management<P> {
         Ok(created(!known))
     }
 
-    /// Deletes the virtual host with all that is in it; its clients are told.
+    /// Deletes a virtual host with everything in it, and closes its connections.
     pub(super) async fn delete_vhost(&self, name: &str) -> Result<Answer, Answer> {
         self.check_vhost(name)?;
         let removed = self.cluster.change(MetaOperation::RemoveVhost { name: name.to_owned() }).await;
         removed.map_err(|refusal| Answer::bad_request(refusal.text))?;
         for connection in self.connections().await.iter().filter(|it| it["vhost"] == name) {
-            // It may have ended by itself.
+            // Ignore errors: the client may have disconnected meanwhile.
             let reason = format!("vhost '{name}' is deleted");
             self.close_connection(connection["name"].as_str().unwrap_or_default(), &reason).await.ok();
         }
@@ -227,7 +227,9 @@ impl<P: Platform> Management<P> {
         let payload = match body["payload_encoding"].as_str().unwrap_or("string") {
             "string" => payload.as_bytes().to_vec(),
             "base64" => BASE64_STANDARD.decode(payload).map_err(|_| Answer::bad_request("payload is not base64"))?,
-            other => return Err(Answer::bad_request(format!("payload_encoding is string or base64, not {other}"))),
+            other => {
+                return Err(Answer::bad_request(format!("payload_encoding must be string or base64, not {other}")));
+            }
         };
         let key = body["routing_key"].as_str().ok_or_else(|| Answer::bad_request("routing_key is missing"))?;
         let exchange = if exchange == DEFAULT_EXCHANGE { "" } else { exchange };
@@ -289,11 +291,11 @@ impl<P: Platform> Management<P> {
         Ok(Answer::text("application/json", memory.attach(messages)))
     }
 
-    /// Another member leads the queue from then on.
+    /// Transfers a queue's leadership to the node named in the request body.
     pub(super) async fn move_leader(&self, asked: &Asked, vhost: &str, name: &str) -> Result<Answer, Answer> {
         let body = asked.json()?;
         let to = body["node"].as_str().and_then(node_id);
-        let to = to.ok_or_else(|| Answer::bad_request("node names who is to lead, such as n2"))?;
+        let to = to.ok_or_else(|| Answer::bad_request("node must name the new leader, such as n2"))?;
         self.operate(&Request::TransferLeader { queue: full_name(vhost, name), to }).await
     }
 
@@ -302,7 +304,7 @@ impl<P: Platform> Management<P> {
         self.operate(&Request::Drain { node, drained }).await
     }
 
-    /// Asks the cluster for something as an operator does.
+    /// Sends an operator request to the cluster, and converts the result to an HTTP response.
     async fn operate(&self, request: &Request) -> Result<Answer, Answer> {
         match operator::ask(self.cluster.platform(), &self.own_address_first(), request, super::PATIENCE).await {
             Ok(_) => Ok(done()),
@@ -341,25 +343,25 @@ fn message(
     memory.grow(text.len().saturating_sub(estimate)).map(|()| text)
 }
 
-/// A name that AMQP can say.
+/// Converts text to an AMQP short string. Fails with 400 above 255 bytes.
 pub(super) fn short(text: &str) -> Result<ShortString, Answer> {
     if text.len() > usize::from(u8::MAX) {
         return Err(Answer::bad_request(format!(
-            "names and properties have 255 bytes at most, and this one {}",
+            "names and properties are limited to 255 bytes, but this value has {}",
             text.len()
         )));
     }
     Ok(text.into())
 }
 
-/// `rabbitmqadmin` writes flags as texts.
+/// Reads a boolean field. Also accepts the strings "true" and "false", which `rabbitmqadmin` sends.
 pub(super) fn flag(body: &Json, name: &str, usual: bool) -> Result<bool, Answer> {
     match &body[name] {
         Json::Null => Ok(usual),
         Json::Bool(flag) => Ok(*flag),
         Json::String(text) if text == "true" => Ok(true),
         Json::String(text) if text == "false" => Ok(false),
-        other => Err(Answer::bad_request(format!("{name} is true or false, not {other}"))),
+        other => Err(Answer::bad_request(format!("{name} must be true or false, not {other}"))),
     }
 }
 

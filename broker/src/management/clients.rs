@@ -1,4 +1,4 @@
-//! Who is connected, over all nodes: connections, their channels, their consumers.
+//! Lists the connections, channels and consumers of all nodes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl<P: Platform> Management<P> {
-    /// One item or more for each connection of each node.
+    /// Calls `items` for every connection of every reachable node, and concatenates the results.
     async fn of_clients(&self, items: impl Fn(NodeId, &ConnectionStatus) -> Vec<Json>) -> Vec<Json> {
         let view = self.view().await;
         let all = view.reports.iter().flat_map(|(node, report)| report.connections.iter().map(|it| (*node, it)));
@@ -68,7 +68,8 @@ impl<P: Platform> Management<P> {
         .await
     }
 
-    /// The timeout from the queue's declaration or policies, or else this node's. 0 means none.
+    /// Returns the consumer timeout from the queue's arguments or policies, or else this node's default. 0 means no
+    /// timeout.
     fn consumer_timeout_ms(&self, queue: &str) -> u64 {
         let (meta, (vhost, name), none) = (self.cluster.meta(), split(queue), Arguments::new());
         let declared = meta.queue(queue).map_or(&none, |queue| &queue.spec.arguments);
@@ -76,7 +77,7 @@ impl<P: Platform> Management<P> {
         timeout.unwrap_or(self.server.config.consumer_timeout).as_millis() as u64
     }
 
-    /// Those that are not served yet, over all nodes that can tell.
+    /// Returns the standby consumers of single-active-consumer queues, from all nodes that report them.
     async fn waiting_consumers(&self) -> BTreeSet<ConsumerName> {
         let single = |(_, queue): (&str, &QueueRecord)| self.cluster.serves_single(queue.group);
         if !self.cluster.meta().queues().any(single) {
@@ -89,7 +90,7 @@ impl<P: Platform> Management<P> {
         self.cluster.waiting_consumers().into_iter().chain(others).collect()
     }
 
-    /// Whichever node has the connection ends it.
+    /// Closes the named connection on the node that has it.
     pub(super) async fn close_connection(&self, name: &str, reason: &str) -> Result<Answer, Answer> {
         let request = Request::CloseConnection { name: name.to_owned(), reason: reason.to_owned() };
         let here = self.cluster.clients().close(name, reason);

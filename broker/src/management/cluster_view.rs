@@ -1,4 +1,4 @@
-//! What all nodes know together: this one asks the others for what only they can say.
+//! Builds a view of the whole cluster by querying each node for its local state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use crate::{
     platform::{GroupId, NodeId, Platform},
 };
 
-/// A node that has not answered by then counts as away.
+/// A node that does not reply within this time counts as unreachable.
 const ANSWER_LIMIT: Duration = Duration::from_secs(1);
 
 /// The reports of the nodes that answered.
@@ -23,11 +23,11 @@ pub(super) struct ClusterView {
     pub(super) members: Vec<NodeId>,
     pub(super) reports: BTreeMap<NodeId, NodeReport>,
     pub(super) facts: BTreeMap<NodeId, Json>,
-    /// Those that are out of service, where somebody wants to know.
+    /// The drained nodes. Filled only by `view_with_node_states`.
     pub(super) drained: BTreeSet<NodeId>,
-    /// The cluster's metadata has no leader, as far as this node knows.
+    /// Whether this node knows no leader of the metadata.
     pub(super) leaderless: bool,
-    /// Nodes that belong to another cluster of the same founders.
+    /// Nodes that belong to a different cluster with the same founders.
     pub(super) foreign: Vec<NodeId>,
 }
 
@@ -36,12 +36,12 @@ impl ClusterView {
         self.reports.contains_key(&node)
     }
 
-    /// What else a node says of itself; older ones say nothing.
+    /// Returns a node's additional details as JSON. Null for older nodes, which do not report them.
     pub(super) fn facts(&self, node: NodeId) -> &Json {
         self.facts.get(&node).unwrap_or(&Json::Null)
     }
 
-    /// The members that did not answer.
+    /// Returns the members that did not reply.
     pub(super) fn away(&self) -> impl Iterator<Item = NodeId> {
         self.members.iter().copied().filter(|node| !self.is_up(*node))
     }
@@ -69,19 +69,20 @@ impl<P: Platform> Management<P> {
         ClusterView { members, reports, facts, ..ClusterView::default() }
     }
 
-    /// The same, with the nodes that are out of service, and whether somebody leads.
+    /// Returns the cluster view, including drained nodes, nodes of another cluster and whether the metadata has a
+    /// leader.
     pub(super) async fn view_of_nodes(&self) -> ClusterView {
         let (view, drained, meta) = tokio::join!(self.view(), self.drained(), self.driver.status(GroupId::META));
         let leaderless = meta.is_none_or(|meta| meta.leader.is_none());
         ClusterView { drained, leaderless, foreign: self.cluster.foreign_nodes(), ..view }
     }
 
-    /// Asks all other nodes at once; the replies of those that answered in time.
+    /// Sends `request` to all other nodes concurrently. Returns the replies that arrive within `REPLY_TIMEOUT`.
     pub(super) async fn ask_others(&self, request: &Request) -> Vec<(NodeId, Reply)> {
         self.ask_others_within(request, ANSWER_LIMIT).await
     }
 
-    /// The replies of the other nodes that answer within `timeout`.
+    /// Sends `request` to all other nodes concurrently. Returns the replies that arrive within `timeout`.
     pub(super) async fn ask_others_within(&self, request: &Request, timeout: Duration) -> Vec<(NodeId, Reply)> {
         let platform = self.cluster.platform();
         let own = self.cluster.session().node;
@@ -92,7 +93,7 @@ impl<P: Platform> Management<P> {
                 tokio::select! {
                     biased;
                     reply = exchange(&asker, &address, &request) => if let Ok(reply) = reply {
-                        // Nobody waits if the request was given up.
+                        // The send fails only if the caller was cancelled.
                         replies.send((node, reply)).ok();
                     },
                     () = Platform::sleep(&asker, timeout) => {}
@@ -107,14 +108,15 @@ impl<P: Platform> Management<P> {
         all
     }
 
-    /// Where to ask for something that one certain node has to answer: this one knows who that is.
+    /// Returns the members' addresses for an operator request. This node comes first, because it can redirect to the
+    /// right node.
     pub(super) fn own_address_first(&self) -> Vec<String> {
         let mut addresses = self.addresses();
         let own = addresses.remove(&self.cluster.session().node);
         own.into_iter().chain(addresses.into_values()).collect()
     }
 
-    /// How many entries of a queue's log each member lacks, if its leader says so.
+    /// Returns how many log entries each replica of a queue lags behind. Empty if the leader does not reply.
     pub(super) async fn behind(&self, queue: &str) -> BTreeMap<NodeId, u64> {
         let request = Request::Behind { queue: queue.to_owned() };
         match operator::ask(self.cluster.platform(), &self.own_address_first(), &request, ANSWER_LIMIT).await {
@@ -130,7 +132,7 @@ impl<P: Platform> Management<P> {
         others.chain(own).collect()
     }
 
-    /// Where the members await each other.
+    /// Returns the cluster address of each member.
     pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let address = |node: NodeId| self.cluster.address_of(node).or_else(|| self.peers.get(&node).cloned());
         self.cluster.meta().members().filter_map(|node| Some((node, address(node)?))).collect()

@@ -13,13 +13,14 @@ use crate::{
     routing::Named,
 };
 
-/// Longer than a leader election under load.
+/// How long the check waits for a commit. This exceeds the duration of a leader election under load.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Longer than [`COMMIT_TIMEOUT`], and shorter than the timeout of an operator's request.
+/// How long to wait for another node's result: longer than [`COMMIT_TIMEOUT`], and shorter than the timeout of an
+/// operator request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The most queues that a problem names.
+/// The maximum number of queues named in one problem.
 const NAMED_MAX: usize = 5;
 
 impl<P: Platform> Management<P> {
@@ -84,7 +85,7 @@ fn problem(text: String, remedy: &str) -> Json {
     json!({"text": text, "remedy": remedy})
 }
 
-/// Only an administrator gets the names of queues, because they belong to any virtual host.
+/// Builds the check's response. Only administrators see queue names, because the queues can be in any virtual host.
 fn answer(mut problems: Vec<Json>, by: &Authority) -> Answer {
     if problems.is_empty() {
         return Answer::json(&json!({"status": "ok"}));

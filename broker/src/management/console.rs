@@ -1,4 +1,4 @@
-//! The console's files: they are part of the program, and load nothing from elsewhere.
+//! Serves the web console. Its files are embedded in the binary and load no external resources.
 
 use super::answer::Answer;
 

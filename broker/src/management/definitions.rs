@@ -32,29 +32,32 @@ const VHOST_FIELDS: [&str; 4] = ["metadata", "default_queue_type", "limits", "ta
 /// The valid and supported entries of a definitions file, and the reasons why the others were rejected.
 #[derive(Clone)]
 pub struct Definitions {
-    /// Each entry depends only on earlier ones.
+    /// The entries in import order. Each depends only on earlier entries.
     entries: Vec<Entry>,
     /// One line for each entry or setting that is not imported.
     skipped: Vec<String>,
-    /// The objects of the entries that are not imported.
+    /// The objects that the skipped entries would have created.
     rejected: BTreeSet<Object>,
     skip_unsupported: bool,
-    /// Also true if every user was skipped.
+    /// Whether the file defines users, even if all of them were skipped.
     has_users: bool,
 }
 
 /// Which virtual host the entries of a file belong to.
 #[derive(Clone, Copy)]
 enum Scope<'a> {
-    /// Each entry names its virtual host, or belongs to this one.
+    /// Each entry names its virtual host, or belongs to `default_vhost`.
     Cluster { default_vhost: &'a str },
-    /// Every entry belongs to this one. Users, virtual hosts and permissions are not read, as in RabbitMQ.
+    /// Every entry belongs to the given virtual host. Users, virtual hosts and permissions are not read, as in
+    /// RabbitMQ.
     Vhost(&'a str),
 }
 
 impl Definitions {
+    /// Parses a definitions file in which every entry must be valid and supported.
+    ///
     /// # Errors
-    /// If the file is not a JSON object, or with a list of all unsupported and invalid entries.
+    /// Fails if the file is not a JSON object, or with a list of all unsupported and invalid entries.
     pub fn read(text: &[u8]) -> Result<Self, String> {
         let definitions = Self::read_supported(text, ROOT)?;
         definitions.require_all()?;
@@ -85,8 +88,10 @@ impl Definitions {
         &self.skipped
     }
 
+    /// Checks that no entry was skipped.
+    ///
     /// # Errors
-    /// With a list of all skipped entries, if there are any.
+    /// Returns a message that lists all skipped entries.
     pub fn require_all(&self) -> Result<(), String> {
         if self.skipped.is_empty() {
             return Ok(());
@@ -112,7 +117,7 @@ impl Definitions {
     fn parse(text: &[u8], scope: Scope<'_>) -> Result<Self, String> {
         let text = crate::text::decode(text.to_vec()).map_err(|error| format!("{error}; {}", error.help(None)))?;
         let json = serde_json::from_str(&text).map_err(|error| format!("the file is not JSON: {error}"))?;
-        let Json::Object(mut file) = json else { return Err("definitions are a JSON object".to_owned()) };
+        let Json::Object(mut file) = json else { return Err("the definitions must be a JSON object".to_owned()) };
         let mut parser = Parser::new(scope);
         let own_vhost = take_vhost_fields(&mut file, scope);
         let has_users = file.get("users").and_then(Json::as_array).is_some_and(|users| !users.is_empty());

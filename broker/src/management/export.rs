@@ -1,4 +1,4 @@
-//! The topology as one file, which RabbitMQ takes too.
+//! Exports definitions in the JSON format that RabbitMQ also imports.
 
 use serde_json::{Value as Json, json};
 
@@ -10,7 +10,8 @@ use crate::{
 };
 
 impl<P: Platform> Management<P> {
-    /// Everything but exclusive queues, or that of a virtual host: then the names of hosts are left out.
+    /// Exports all definitions except exclusive queues. With `vhost`, exports only that virtual host and omits the
+    /// `vhost` fields.
     pub(super) fn definitions(&self, vhost: Option<&str>) -> Json {
         let keep = |mut object: Json, names: &[&str]| {
             if let Some(object) = object.as_object_mut() {
@@ -20,7 +21,7 @@ impl<P: Platform> Management<P> {
         };
         let of = |name: &str| vhost.is_none_or(|vhost| vhost == name);
         let meta = self.cluster.meta();
-        // Delayed exchanges make their queues themselves.
+        // Skip the internal queues of delayed exchanges, which are created automatically.
         let lasts = |queue: &QueueSpec| !queue.exclusive && queue.waits_for().is_none();
         let queues = meta.queues().filter(|(name, queue)| lasts(&queue.spec) && of(split(name).0));
         let queues: Vec<Json> = queues
@@ -83,7 +84,7 @@ impl<P: Platform> Management<P> {
             definitions = with_settings(definitions, vhost);
         } else {
             definitions["vhosts"] = meta.vhosts().map(|name| with_settings(json!({"name": name}), name)).collect();
-            // Those of a node's settings stay where they are.
+            // Users from a node's configuration are not exported.
             let made =
                 |item: &Json, field: &str| item[field].as_str().is_some_and(|name| meta.access().user(name).is_some());
             definitions["users"] = self.users().into_iter().filter(|it| made(it, "name")).collect();

@@ -1,16 +1,17 @@
-//! What only this node knows, beyond what nodes have always reported to each other: the limits of its machine, and how
-//! fast its own queues move. As JSON, so that later versions can say more.
+//! Node-local details that `NodeReport` lacks, such as resource limits and the message rates of transient queues. They
+//! are sent as JSON, so later versions can add fields.
 
 use serde_json::{Map, Value as Json, json};
 
 use super::Management;
 use crate::platform::{Disk, GroupId, Platform};
 
-/// Where the others ask for it.
+/// The API path from which other nodes fetch this node's details.
 pub(super) const FACTS: &str = "/api/nodes/here";
 
 impl<P: Platform> Management<P> {
-    /// For how many Raft groups this node knows no leader. Its clients cannot use those, whatever other nodes know.
+    /// Counts the Raft groups whose leader this node does not know. This node's clients cannot use these groups, even
+    /// if other nodes know a leader.
     fn groups_without_leader(&self) -> usize {
         let meta = self.cluster.meta();
         let replicated = meta.queues().map(|(_, queue)| queue.group).filter(|group| !group.is_transient());

@@ -1,4 +1,4 @@
-//! Whether the node is well, for load balancers, orchestrators and RabbitMQ's own checks.
+//! Health checks for load balancers and orchestrators, including those of RabbitMQ's API.
 
 use std::time::Duration;
 
@@ -16,12 +16,12 @@ use crate::{
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// The queue by which `aliveness-test` tries a virtual host.
+/// The queue that `aliveness-test` uses to test a virtual host.
 const ALIVENESS: &str = "aliveness-test";
 
 impl<P: Platform> Management<P> {
-    /// `/health/live`: the process answers. `/health/ready`: it accepts clients, the cluster has a leader, and the
-    /// import of its definitions has not failed.
+    /// Serves `/health/live`, which always passes, and `/health/ready`. A node is ready if it accepts clients, the
+    /// metadata has a leader, and its definitions import has not failed.
     pub(super) fn health(&self, check: &str) -> Answer {
         let ready = || self.server.is_open() && self.cluster.has_leader(GroupId::META);
         match check {
@@ -81,7 +81,7 @@ impl<P: Platform> Management<P> {
         }
     }
 
-    /// The alarms behind a shortage. A low disk on any node blocks the publishers of this one.
+    /// Lists the resource alarms that cause `shortage`. Low disk space on any node blocks this node's publishers.
     async fn alarms(&self, shortage: Shortage) -> Vec<Json> {
         let mut nodes = Vec::new();
         let resource = match shortage {
@@ -98,17 +98,17 @@ impl<P: Platform> Management<P> {
         nodes.iter().map(|node| json!({"node": node.to_string(), "resource": resource})).collect()
     }
 
-    /// Whether the certificates that clients meet here last that much longer.
+    /// Fails the health check if a TLS certificate served to clients expires within the given period.
     fn check_certificates(&self, within: &str, unit: &str) -> Result<Answer, Answer> {
         let days = match unit {
             "days" => 1,
             "weeks" => 7,
             "months" => 30,
             "years" => 365,
-            _ => return Err(Answer::bad_request(format!("{unit} is no unit: days, weeks, months or years are"))),
+            _ => return Err(Answer::bad_request(format!("unknown unit {unit}: use days, weeks, months or years"))),
         };
         let within = within.parse::<u32>().ok().filter(|within| *within > 0);
-        let within = within.ok_or_else(|| Answer::bad_request("within how long is not a number from 1 up"))?;
+        let within = within.ok_or_else(|| Answer::bad_request("the period must be a positive integer"))?;
         let latest = self.cluster.platform().wall() + DAY * within.saturating_mul(days);
         match self.cluster.platform().certificates_end() {
             Some(end) if end <= latest => {
@@ -120,7 +120,7 @@ impl<P: Platform> Management<P> {
         }
     }
 
-    /// The queues that would have no majority without this node.
+    /// Returns the queues that would lose their majority without this node.
     async fn needed_here(&self) -> Vec<Json> {
         let (own, nodes) = (self.cluster.session().node, self.cluster.nodes().len());
         let queues = self.queues(None, None).await;
@@ -132,7 +132,7 @@ impl<P: Platform> Management<P> {
         queues.iter().filter(needed).map(affected_queue).collect()
     }
 
-    /// Publishes a message and gets it back.
+    /// Runs the aliveness test: publishes a message and fetches it again.
     pub(super) async fn aliveness(&self, asked: &Asked, vhost: &str) -> Result<Answer, Answer> {
         self.declare_queue(&asked.with(&json!({"durable": false})), vhost, ALIVENESS).await?;
         let message = json!({"routing_key": ALIVENESS, "payload": "test_message", "properties": {}});
@@ -141,7 +141,7 @@ impl<P: Platform> Management<P> {
         if got.body.starts_with(b"[{") {
             Ok(Answer::json(&json!({"status": "ok"})))
         } else {
-            Ok(failed("the message did not come back", &json!({})))
+            Ok(failed("the test message was published but not received", &json!({})))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `POST /api/definitions`.
+//! Handles `POST /api/definitions`.
 
 use serde_json::json;
 
@@ -20,7 +20,7 @@ impl<P: Platform> Management<P> {
             None => Definitions::read_supported(body, ROOT),
         };
         let mut definitions = definitions.map_err(Answer::bad_request)?;
-        // The steps before the first batch have no timeout of their own.
+        // `apply` has a timeout for each batch, so only these preparation steps need a timeout here.
         let prepared = async {
             self.cluster.catch_up().await;
             if let Some(vhost) = vhost.filter(|vhost| !self.cluster.meta().has_vhost(vhost)) {

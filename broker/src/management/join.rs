@@ -2,7 +2,8 @@
 
 use std::{future::poll_fn, task::Poll};
 
-/// The results in the order of `futures`. They are also polled in that order, so a simulation stays deterministic.
+/// Awaits all `futures` and returns their results in order. They are also polled in order, which keeps simulations
+/// deterministic.
 pub(super) async fn join_all<F: Future>(futures: impl Iterator<Item = F>) -> Vec<F::Output> {
     let mut running: Vec<_> = futures.map(Box::pin).enumerate().collect();
     let mut results: Vec<_> = running.iter().map(|_| None).collect();

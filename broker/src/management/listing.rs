@@ -1,4 +1,4 @@
-//! Lists as RabbitMQ's API gives them: filtered, sorted, cut to columns, in pages.
+//! Filtering, sorting, column selection and pagination of lists, as in RabbitMQ's API.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -10,19 +10,19 @@ use crate::routing::{MatchBudget, compile_pattern, is_found};
 const PAGE_SIZE: usize = 100;
 const PAGE_SIZE_MAX: usize = 500;
 
-/// `items` as the query wants them.
+/// Builds a list response according to the query parameters.
 ///
 /// # Errors
-/// What is wrong with the query.
+/// 400 for an invalid parameter.
 pub(super) fn listed(mut items: Vec<Json>, query: &BTreeMap<String, String>) -> Result<Answer, Answer> {
     let asked = |name: &str| query.get(name).map(String::as_str).filter(|value| !value.is_empty());
     let total = items.len();
-    // A list without pages is whole.
+    // The `name` filter applies only to paginated requests.
     if let Some(name) = asked("name").filter(|_| asked("page").is_some()) {
         let pattern =
             if asked("use_regex") == Some("true") { name.to_owned() } else { fancy_regex::escape(name).into() };
         let pattern = compile_pattern(&format!("(?i){pattern}"))
-            .map_err(|error| Answer::bad_request(format!("name is no regular expression: {error}")))?;
+            .map_err(|error| Answer::bad_request(format!("name is not a valid regular expression: {error}")))?;
         let budget = MatchBudget::for_one_request();
         items.retain(|item| !budget.is_spent() && item["name"].as_str().is_some_and(|text| is_found(&pattern, text)));
         if budget.is_spent() {
@@ -43,7 +43,7 @@ pub(super) fn listed(mut items: Vec<Json>, query: &BTreeMap<String, String>) -> 
         None => Ok(usual),
         Some(text) => {
             let number = text.parse().ok().filter(|number| *number > 0);
-            number.ok_or_else(|| Answer::bad_request(format!("{name} is not a number from 1 up: {text}")))
+            number.ok_or_else(|| Answer::bad_request(format!("{name} must be a positive integer: {text}")))
         }
     };
     if asked("page").is_none() {
@@ -66,7 +66,7 @@ pub(super) fn listed(mut items: Vec<Json>, query: &BTreeMap<String, String>) -> 
     })))
 }
 
-/// The value at a column such as `message_stats.publish`.
+/// Returns the value at a dotted path such as `message_stats.publish`.
 fn at<'a>(item: &'a Json, column: &str) -> &'a Json {
     column.split('.').fold(item, |value, part| &value[part])
 }

@@ -1,6 +1,7 @@
-//! Metrics in Prometheus' text format, under the names that RabbitMQ gives them, so that its dashboards draw them.
+//! Metrics in the Prometheus text format. They use RabbitMQ's names, so that its dashboards work.
 //!
-//! Each node answers for what it leads, its own clients and its own process: a cluster's sum is right.
+//! Each node reports only the queues that it leads, its own clients and its own process, so sums over the cluster are
+//! correct.
 
 use std::fmt::Write;
 
@@ -18,7 +19,7 @@ const KIND: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 type Field = fn(&QueueStatus) -> u64;
 
-/// Name, what it is, and whether it only rises.
+/// The queue metrics: name, help text, whether the metric is a counter, and its accessor.
 const OF_QUEUES: [(&str, &str, bool, Field); 9] = [
     ("rabbitmq_queue_messages_ready", "Messages ready to be delivered to consumers", false, |it| it.ready),
     ("rabbitmq_queue_messages_unacked", "Messages delivered to consumers but not yet acknowledged", false, |it| {
@@ -43,7 +44,7 @@ const OF_QUEUES: [(&str, &str, bool, Field); 9] = [
     }),
 ];
 
-/// What this node's clients have done.
+/// The counters of client activity on this node: name, help text and source.
 const OF_CLIENTS: [(&str, &str, Counted); 14] = [
     ("rabbitmq_global_messages_received_total", "Total number of messages received from publishers", Counted::Received),
     (
@@ -59,15 +60,15 @@ const OF_CLIENTS: [(&str, &str, Counted); 14] = [
     ("rabbitmq_global_messages_routed_total", "Total number of messages routed to queues", Counted::Routed),
     (
         "rabbitmq_global_messages_unroutable_dropped_total",
-        "Total number of messages without a queue that were dropped",
+        "Total number of unroutable messages dropped",
         Counted::Dropped,
     ),
     (
         "rabbitmq_global_messages_unroutable_returned_total",
-        "Total number of messages without a queue that went back to their publishers",
+        "Total number of unroutable messages returned to publishers",
         Counted::Returned,
     ),
-    ("rabbitmq_global_messages_delivered_total", "Total number of messages handed to clients", Counted::Delivered),
+    ("rabbitmq_global_messages_delivered_total", "Total number of messages delivered to clients", Counted::Delivered),
     (
         "rabbitmq_global_messages_delivered_consume_manual_ack_total",
         "Total number of messages delivered to consumers that acknowledge",
@@ -80,12 +81,12 @@ const OF_CLIENTS: [(&str, &str, Counted); 14] = [
     ),
     (
         "rabbitmq_global_messages_delivered_get_manual_ack_total",
-        "Total number of messages got by basic.get, to be acknowledged",
+        "Total number of messages fetched by basic.get, to be acknowledged",
         Counted::GotManualAck,
     ),
     (
         "rabbitmq_global_messages_delivered_get_auto_ack_total",
-        "Total number of messages got by basic.get, without acknowledgement",
+        "Total number of messages fetched by basic.get, without acknowledgement",
         Counted::GotAutoAck,
     ),
     (
@@ -95,7 +96,7 @@ const OF_CLIENTS: [(&str, &str, Counted); 14] = [
     ),
     (
         "rabbitmq_global_messages_redelivered_total",
-        "Total number of messages handed to clients once more",
+        "Total number of messages redelivered to clients",
         Counted::Redelivered,
     ),
     (
@@ -106,7 +107,7 @@ const OF_CLIENTS: [(&str, &str, Counted); 14] = [
 ];
 
 impl<P: Platform> Management<P> {
-    /// With `per_object`, each queue has its own line.
+    /// Renders all metrics. With `per_object`, each queue has its own series instead of being summed.
     pub(super) async fn metrics(&self, per_object: bool) -> Answer {
         let own = self.cluster.session().node;
         let queues: Vec<(String, QueueStatus)> = {
@@ -189,7 +190,7 @@ impl<P: Platform> Management<P> {
         Answer::text(KIND, text)
     }
 
-    /// What alerts are made of: what the node's machine has left, and whether it is too little.
+    /// Returns the metrics for the node's resource use, limits and alarms.
     async fn of_machine(&self, report: &NodeReport) -> Vec<(&'static str, &'static str, bool, u64)> {
         let platform = self.cluster.platform();
         let config = &self.server.config;
@@ -205,10 +206,10 @@ impl<P: Platform> Management<P> {
                 false,
                 u64::from(report.disk_is_low),
             ),
-            ("rabbitmq_resident_memory_limit_bytes", "What messages may take in memory", false, config.contents_max),
+            ("rabbitmq_resident_memory_limit_bytes", "Memory limit for messages in bytes", false, config.contents_max),
             (
                 "rabbitmq_disk_space_available_limit_bytes",
-                "Publishers have to wait below that",
+                "Free disk space in bytes below which publishers are blocked",
                 false,
                 self.cluster.disk_min(),
             ),

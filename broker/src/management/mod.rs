@@ -1,8 +1,8 @@
-//! A node's HTTP side: the management API that RabbitMQ's tools speak, metrics for Prometheus, and a console.
+//! A node's HTTP server: the RabbitMQ-compatible management API, Prometheus metrics and the web console.
 //!
-//! Any node answers for the whole cluster. The metadata and every replicated queue are here anyway; what only another
-//! node knows (its clients, and the queues that live on it alone) it is asked for, on the port where nodes meet.
-//! Changes go to this node's own broker as an AMQP client's requests.
+//! Any node can answer for the whole cluster, because it has replicas of the metadata and of every replicated queue.
+//! Other nodes' clients and transient queues are queried over the cluster port. Changes are sent to this node's own
+//! broker as AMQP requests.
 
 mod amqp_client;
 mod answer;
@@ -50,32 +50,32 @@ use crate::{
     seats::{Limits, Seats},
 };
 
-/// A connection ends after this, whatever it does: who polls connects again.
+/// An HTTP connection is closed after this time, even if it is active. Polling clients reconnect.
 const CONNECTION_LIFE: Duration = Duration::from_secs(600);
 
-/// The header that the console's own requests have.
+/// The header that marks requests from the web console.
 const CONSOLE: &str = "x-warren-console";
 
-/// Whoever has asked for nothing by then is hung up on: there are only so many places.
+/// A connection that sends no request within this time is closed, because the number of connections is limited.
 const FIRST_REQUEST: Duration = Duration::from_secs(10);
 
-/// The same between two requests, and while one arrives.
+/// The timeout for an idle connection between requests, and for receiving a request.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// What a request may take, also one that waits for a queue without a leader.
+/// The time limit for handling a request, including any wait for a queue to elect a leader.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// The same of an operator's request, who asks again after 8 s without an answer.
+/// The time limit for an API request from `warren ctl`, which retries after 8 s without a reply.
 const OPERATORS_PATIENCE: Duration = Duration::from_secs(7);
 
-/// What the answers are made from.
+/// The state shared by all HTTP handlers of a node.
 pub(crate) struct Management<P: Platform> {
     cluster: Cluster<P>,
     server: Rc<Server<P>>,
     driver: DriverHandle,
-    /// Where each node that this one was told of at its start awaits the others.
+    /// The cluster addresses of the nodes configured at startup.
     peers: BTreeMap<NodeId, String>,
-    /// Where this node takes AMQP clients.
+    /// The addresses of this node's AMQP listeners.
     listens: Vec<String>,
     rates: Rates,
     seats: Seats,
@@ -121,7 +121,10 @@ impl<P: Platform> Management<P> {
                             management.converse(stream, peer).await;
                         }));
                     }
-                    None => tracing::warn!("{peer}: turned away by HTTP: {} are served already", self.seats.most),
+                    None => tracing::warn!(
+                        "{peer}: HTTP client turned away: the limit of {} connections is reached",
+                        self.seats.most
+                    ),
                 },
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept an HTTP client");
@@ -134,7 +137,7 @@ impl<P: Platform> Management<P> {
     async fn converse(self: Rc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin + 'static, peer: String) {
         let platform = self.cluster.platform().clone();
         let management = Rc::clone(&self);
-        // How many requests were begun, and answered.
+        // Count started and completed requests, to detect an idle connection.
         let (begun, answered) = (Rc::new(Cell::new(0_u64)), Rc::new(Cell::new(0)));
         let counts = (Rc::clone(&begun), Rc::clone(&answered));
         let answers = service_fn(move |request: Request<Incoming>| {
@@ -159,7 +162,7 @@ impl<P: Platform> Management<P> {
         };
         tokio::select! {
             biased;
-            // A connection that breaks is its client's business.
+            // Ignore connection errors, which affect only this client.
             _ = http1::Builder::new().serve_connection(TokioIo::new(stream), answers) => {}
             () = silent => {}
             () = platform.sleep(CONNECTION_LIFE) => {}
@@ -172,7 +175,7 @@ impl<P: Platform> Management<P> {
         let asked = tokio::select! {
             biased;
             asked = Asked::read(request, &self.server, &self.budget, peer) => asked,
-            () = self.cluster.platform().sleep(SILENCE_MAX) => Err(Answer::bad_request("the request does not end")),
+            () = self.cluster.platform().sleep(SILENCE_MAX) => Err(Answer::bad_request("timed out reading the request")),
         };
         let answer = match asked {
             // An import has its own timeout, which restarts whenever it makes progress.
@@ -181,7 +184,7 @@ impl<P: Platform> Management<P> {
             Err(answer) => answer,
         };
         let answer = match answer.status {
-            // Browsers take a 401 for a wrong password, and forget it.
+            // Use 403, because browsers treat a 401 as a wrong password and discard their credentials.
             StatusCode::UNAUTHORIZED if by_console && !answer.asks_login => {
                 Answer { status: StatusCode::FORBIDDEN, ..answer }
             }
@@ -190,7 +193,7 @@ impl<P: Platform> Management<P> {
         answer.respond(head)
     }
 
-    /// Answers an operator who came to the port where nodes meet, and may do everything: the status and the body.
+    /// Handles an API request received on the cluster port, with administrator rights. Returns the status and body.
     pub(crate) async fn respond_to_operator(&self, method: &str, path: &str, body: Vec<u8>) -> (u16, Vec<u8>) {
         let answer = match Asked::by_operator(method, path, body) {
             Ok(asked) => self.answer_within(OPERATORS_PATIENCE, &asked).await,
@@ -204,13 +207,13 @@ impl<P: Platform> Management<P> {
             biased;
             answer = self.answer(asked) => answer,
             () = self.cluster.platform().sleep(patience) => {
-                Answer::unavailable("not done in time: it may still come about")
+                Answer::unavailable("the request timed out: it may still take effect")
             }
         }
     }
 
     async fn answer(&self, asked: &Asked) -> Answer {
-        // The rights may have changed while the body arrived.
+        // Check again, because permissions may have changed while the body was being received.
         if let Err(refusal) = rights::check(&asked.by, &asked.method, &asked.path, self.cluster.meta().access()) {
             return refusal;
         }

@@ -1,4 +1,4 @@
-//! What the cluster has, as RabbitMQ's API describes it: queues, exchanges, bindings, virtual hosts.
+//! Describes queues, exchanges, bindings and virtual hosts in the JSON format of RabbitMQ's API.
 
 use std::collections::BTreeMap;
 
@@ -12,28 +12,28 @@ use crate::{
     routing::{Binding, Destination, QueueRecord, QueueSpec, full_name, split},
 };
 
-/// The driver is asked for this many queues at once. Each batch waits for one turn of the driver, and the driver cannot
-/// run while a batch is converted to JSON.
+/// The number of queue statuses requested from the Raft driver at once. Each batch waits for one driver iteration, and
+/// the driver cannot run while a batch is converted to JSON.
 const STATUS_BATCH: usize = 256;
 
-/// Where a queue is.
+/// The nodes that host a queue, and the queue's availability.
 struct Place {
     state: &'static str,
-    /// Who leads it, or the node that it lives on.
+    /// The queue's leader, or the home node of a transient queue.
     node: Option<NodeId>,
     voters: Vec<NodeId>,
-    /// Voters that answer.
+    /// The reachable voters.
     online: Vec<NodeId>,
 }
 
 impl<P: Platform> Management<P> {
-    /// All queues, those of a virtual host, or the one of that name.
+    /// Lists queues, optionally filtered by virtual host and name.
     pub(super) async fn queues(&self, vhost: Option<&str>, name: Option<&str>) -> Vec<Json> {
         let view = self.view().await;
         self.queues_seen(&view, vhost, name).await
     }
 
-    /// One queue, with what only its leader knows.
+    /// Describes one queue, including its consumers and the replication lag reported by its leader.
     pub(super) async fn queue_in_full(&self, vhost: &str, name: &str) -> Option<Json> {
         let mut queue = self.queues(Some(vhost), Some(name)).await.pop()?;
         if queue["type"] == "quorum" && !queue["node"].is_null() {
@@ -78,9 +78,9 @@ impl<P: Platform> Management<P> {
             for queue in report.queues.iter().filter(|queue| wanted(&queue.name)) {
                 let place = Place { state: "running", node: Some(*node), voters: vec![*node], online: vec![*node] };
                 let seen = self.queue(&queue.name, &queue.spec, queue.status, &place);
-                // Only that node knows how fast things go there.
+                // Only the home node knows the message rates of a transient queue.
                 queues.push(values::extended(seen, &view.facts(*node)["queues"][&queue.name]));
-                // Matching a queue against the policies can be costly.
+                // Yield, because matching a queue against the policies can be slow.
                 tokio::task::yield_now().await;
             }
         }
@@ -130,7 +130,7 @@ impl<P: Platform> Management<P> {
         by_name(unnamed.chain(declared))
     }
 
-    /// The bindings that `wanted` picks, also those that every queue has to the exchange without a name.
+    /// Lists the bindings that match `wanted`, including each queue's implicit binding to the default exchange.
     pub(super) fn bindings(&self, vhost: Option<&str>, wanted: impl Fn(&Json) -> bool) -> Vec<Json> {
         let meta = self.cluster.meta();
         let in_vhost = |full: &str| vhost.is_none_or(|vhost| vhost == split(full).0);
@@ -169,15 +169,15 @@ impl<P: Platform> Management<P> {
     }
 }
 
-/// Whether a replicated queue stops when one more of its members does, in a cluster of so many nodes. Where there is
-/// one node, nothing else can be.
+/// Returns whether a replicated queue would lose its majority if one more voter failed. `nodes` is the cluster size.
+/// False in a single-node cluster, where redundancy is impossible.
 pub(super) fn has_nobody_to_spare(queue: &Json, nodes: usize) -> bool {
     let count = |field: &str| queue[field].as_array().map_or(0, Vec::len);
     let (members, online) = (count("members"), count("online"));
     (members > 1 || nodes > 1) && 2 * online.saturating_sub(1) <= members
 }
 
-/// In the order in which people look for something.
+/// Sorts items by virtual host, then by name.
 pub(super) fn by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
     let mut items: Vec<Json> = items.into_iter().collect();
     let text = |item: &Json, field: &str| item[field].as_str().unwrap_or_default().to_owned();
@@ -185,7 +185,7 @@ pub(super) fn by_name(items: impl IntoIterator<Item = Json>) -> Vec<Json> {
     items
 }
 
-/// A name as a part of a path, as RabbitMQ writes it.
+/// Percent-encodes a name as a path segment, as RabbitMQ does.
 pub(super) fn quoted(name: &str) -> String {
     form_urlencoded::byte_serialize(name.as_bytes()).collect::<String>().replace('*', "%2A")
 }
@@ -202,7 +202,7 @@ fn binding(vhost: &str, source: &str, binding: &Binding) -> Json {
     })
 }
 
-/// What tells bindings between the same two apart, fit for a path.
+/// Returns a path-safe key that distinguishes bindings with the same source and destination.
 pub(super) fn properties_key(routing_key: &str, arguments: &crate::routing::Arguments) -> String {
     let key = quoted(routing_key);
     match (key.as_str(), arguments.is_empty()) {

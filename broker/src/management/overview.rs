@@ -1,4 +1,4 @@
-//! The cluster at a glance, and its nodes.
+//! Builds the responses for `/api/overview` and `/api/nodes`.
 
 use serde_json::{Value as Json, json};
 
@@ -54,7 +54,7 @@ impl<P: Platform> Management<P> {
         let view = self.view_of_nodes().await;
         let node = |node: &NodeId| {
             let mut json = self::node(*node, view.reports.get(node), &self.server.config);
-            // RabbitMQ's word for it.
+            // `being_drained` is RabbitMQ's field for a node in maintenance mode.
             json["being_drained"] = view.drained.contains(node).into();
             values::extended(json, &view.facts(*node)["node"])
         };
@@ -62,7 +62,7 @@ impl<P: Platform> Management<P> {
     }
 }
 
-/// `config` is this node's; all should have the same limits.
+/// Describes a node as JSON. The limits come from the local `config`, assuming that all nodes have the same limits.
 fn node(node: NodeId, report: Option<&NodeReport>, config: &AmqpConfig) -> Json {
     let Some(report) = report else {
         return json!({"name": node.to_string(), "type": "disc", "running": false});

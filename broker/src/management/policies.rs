@@ -1,4 +1,4 @@
-//! Policies, as RabbitMQ's API names them.
+//! The policy endpoints of the management API.
 
 use serde_json::{Value as Json, json};
 
@@ -14,7 +14,7 @@ use crate::{
     routing::{AppliesTo, MetaOperation, Policy, PolicyKey},
 };
 
-/// What a policy may be for, with RabbitMQ's names.
+/// The `apply-to` values of a policy, with RabbitMQ's names.
 const APPLIES_TO: [(AppliesTo, &str); 5] = [
     (AppliesTo::All, "all"),
     (AppliesTo::Queues, "queues"),
@@ -24,7 +24,7 @@ const APPLIES_TO: [(AppliesTo, &str); 5] = [
 ];
 
 impl<P: Platform> Management<P> {
-    /// All policies of one kind, by virtual host and name.
+    /// Lists either the operator policies or the ordinary policies, ordered by virtual host and name.
     pub(super) fn policies(&self, operator: bool) -> Vec<Json> {
         let meta = self.cluster.meta();
         let of_kind = meta.policies().iter().filter(|(key, _)| key.operator == operator);
@@ -62,7 +62,7 @@ impl<P: Platform> Management<P> {
     }
 }
 
-/// A policy as a request or a file of definitions describes one.
+/// Parses and validates a policy from a request body or a definitions file.
 pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, Answer> {
     let pattern = body["pattern"].as_str().ok_or_else(|| Answer::bad_request("pattern is missing"))?.to_owned();
     let applies_to = match body["apply-to"].as_str() {
@@ -71,17 +71,17 @@ pub(super) fn policy(body: &Json, operator: bool) -> Result<Policy, Answer> {
             let known = APPLIES_TO.iter().find(|(_, known)| *known == name).map(|(kind, _)| *kind);
             known.ok_or_else(|| {
                 let known = APPLIES_TO.map(|(_, name)| name).join(", ");
-                Answer::bad_request(format!("apply-to is one of {known}, not '{name}'"))
+                Answer::bad_request(format!("apply-to must be one of {known}, not '{name}'"))
             })?
         }
     };
     let priority = match &body["priority"] {
         Json::Null => 0,
-        Json::String(text) => text.parse().map_err(|_| Answer::bad_request("priority is no whole number"))?,
-        number => number.as_i64().ok_or_else(|| Answer::bad_request("priority is no whole number"))?,
+        Json::String(text) => text.parse().map_err(|_| Answer::bad_request("priority must be an integer"))?,
+        number => number.as_i64().ok_or_else(|| Answer::bad_request("priority must be an integer"))?,
     };
     let definition = match &body["definition"] {
-        // `rabbitmqctl export_definitions` writes those of operators as pairs.
+        // `rabbitmqctl export_definitions` writes the definition of an operator policy as a list of pairs.
         Json::Array(pairs) => {
             let pairs = pairs.iter().filter_map(|pair| Some((pair[0].as_str()?.to_owned(), pair[1].clone())));
             values::to_arguments(&Json::Object(pairs.collect()))?

@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl<P: Platform> Management<P> {
-    /// Most of these checks need no login, so they read only local state. `None` for an unknown check.
+    /// Runs a health check, or returns `None` if it is unknown. Most of these checks need no login, so they read only
+    /// local state.
     pub(super) fn probe(&self, check: &[&str]) -> Option<Answer> {
         let (connections, connections_max) = self.server.seats();
         Some(match check {
@@ -59,7 +60,7 @@ impl<P: Platform> Management<P> {
     }
 }
 
-/// A replicated queue as a failed check lists it.
+/// Describes a replicated queue for the response of a failed health check.
 pub(super) fn affected_queue(queue: &Json) -> Json {
     let [vhost, name] = ["vhost", "name"].map(|field| queue[field].as_str().unwrap_or_default());
     let readable_name = format!("queue {}", Named(&full_name(vhost, name)));

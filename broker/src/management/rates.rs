@@ -1,4 +1,4 @@
-//! How fast messages come and go: what was counted some seconds ago, and what is counted now.
+//! Computes message rates from periodic samples of the queue counters.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -10,10 +10,10 @@ use crate::{
     platform::Platform,
 };
 
-/// As RabbitMQ's.
+/// The sampling interval, the same as RabbitMQ's.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// What was counted at the last two looks, by the queues' names.
+/// The last two samples of each queue's counters, by queue name.
 #[derive(Default)]
 pub(super) struct Rates(RefCell<Samples>);
 
@@ -21,12 +21,12 @@ pub(super) struct Rates(RefCell<Samples>);
 struct Samples {
     before: BTreeMap<String, QueueStatus>,
     last: BTreeMap<String, QueueStatus>,
-    /// Between the two.
+    /// The time between the two samples, in seconds.
     seconds: f64,
 }
 
 impl<P: Platform> Management<P> {
-    /// Looks again and again.
+    /// Samples the queue counters every `INTERVAL`. Never returns.
     pub(super) async fn sample(self: Rc<Self>) {
         let platform = self.cluster.platform().clone();
         let mut looked = platform.now();
@@ -38,7 +38,7 @@ impl<P: Platform> Management<P> {
         }
     }
 
-    /// Every queue that this node has a state of.
+    /// Returns the status of every queue that this node hosts or replicates.
     fn statuses_here(&self) -> BTreeMap<String, QueueStatus> {
         let meta = self.cluster.meta();
         let replicated =
@@ -55,7 +55,7 @@ impl Rates {
         samples.before = std::mem::replace(&mut samples.last, status);
     }
 
-    /// What moves in a queue: how many messages it has, and went through it, and how fast that changes.
+    /// Returns a queue's message counts, traffic totals and rates as JSON.
     pub(super) fn of(&self, name: &str, status: QueueStatus) -> Json {
         let samples = self.0.borrow();
         let looks = (samples.before.get(name), samples.last.get(name));
@@ -73,14 +73,14 @@ impl Rates {
     }
 }
 
-/// What moves in all these queues together.
+/// Sums the counts and rates of `queues`.
 pub(super) fn sum<'a>(queues: impl Iterator<Item = &'a Json>) -> Json {
     let mut sum = Rates::default().of("", QueueStatus::default());
     queues.for_each(|queue| add(&mut sum, queue));
     sum
 }
 
-/// Adds the numbers that both have.
+/// Recursively adds the numbers in `more` to the matching fields of `sum`.
 fn add(sum: &mut Json, more: &Json) {
     match sum {
         Json::Object(fields) => fields.iter_mut().for_each(|(name, field)| add(field, &more[name.as_str()])),
@@ -102,7 +102,7 @@ fn tenths(number: f64) -> f64 {
 }
 
 fn stats(total: Traffic, before: Traffic, last: Traffic, seconds: f64) -> Json {
-    // A queue that was deleted and declared anew meanwhile counts from the beginning.
+    // Saturate, because the counters restart if a queue is deleted and redeclared between samples.
     let rate =
         |of: fn(&Traffic) -> u64| json!({"rate": per_second(of(&last).saturating_sub(of(&before)) as f64, seconds)});
     json!({

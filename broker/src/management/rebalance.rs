@@ -1,4 +1,4 @@
-//! Spreads the leaders of queues over the nodes that take clients. They gather on few whenever others are restarted.
+//! Spreads queue leaders evenly over the nodes in service. Restarts concentrate leaders on the remaining nodes.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::{
 };
 
 impl<P: Platform> Management<P> {
-    /// Begins to move leaders, one after the other, and does not wait for it.
+    /// Starts a background task that transfers leaderships one at a time.
     pub(super) async fn rebalance(&self) -> Answer {
         let view = self.view_of_nodes().await;
         let queues = self.queues_seen(&view, None, None).await;
@@ -21,12 +21,12 @@ impl<P: Platform> Management<P> {
         let nodes: Vec<NodeId> = view.members.iter().copied().filter(serves).collect();
         let moves = moves(&queues, &nodes);
         let (platform, addresses) = (self.cluster.platform().clone(), self.own_address_first());
-        tracing::info!("{} queues get another leader", moves.len());
+        tracing::info!("rebalancing: transferring the leadership of {} queues", moves.len());
         drop(self.cluster.platform().spawn("rebalance", async move {
             for (queue, to) in moves {
                 let request = Request::TransferLeader { queue, to };
                 if let Err(error) = operator::ask(&platform, &addresses, &request, super::PATIENCE).await {
-                    tracing::warn!("a leader stays where it is: {error}");
+                    tracing::warn!("leadership transfer failed: {error}");
                 }
             }
         }));
@@ -34,7 +34,8 @@ impl<P: Platform> Management<P> {
     }
 }
 
-/// Which queues are to be led by whom, so that no two of `nodes` differ by more than one where members allow it.
+/// Plans leadership transfers so that the leader counts of `nodes` differ by at most one, as far as the queues' voters
+/// allow.
 fn moves(queues: &[Json], nodes: &[NodeId]) -> Vec<(String, NodeId)> {
     let named = |value: &Json| nodes.iter().copied().find(|node| *value == node.to_string());
     let led = |queue: &&Json| queue["type"] == "quorum" && queue["node"].is_string();
@@ -47,7 +48,7 @@ fn moves(queues: &[Json], nodes: &[NodeId]) -> Vec<(String, NodeId)> {
         let from = named(&queue["node"]);
         let others = queue["online"].as_array().into_iter().flatten().filter_map(named);
         let Some(to) = others.min_by_key(|node| leads[node]) else { continue };
-        // A leader that is out of service has to go in any case.
+        // Always move leadership away from a node that is out of service.
         if from.is_none_or(|from| leads[&from] > leads[&to] + 1) {
             from.into_iter().for_each(|from| *leads.entry(from).or_default() -= 1);
             *leads.entry(to).or_default() += 1;
@@ -78,7 +79,7 @@ mod tests {
         assert_eq!((moved.len(), to(2), to(3)), (6, 3, 3));
         let even: Vec<Json> = (0..9).map(|n| queue(n, all[n % 3], &all)).collect();
         assert_eq!(moves(&even, &nodes), []);
-        // n1 is out of service, and nobody else has the second queue.
+        // n1 is out of service, and is the only voter of the second queue.
         let some = [queue(0, "n1", &all), queue(1, "n1", &["n1"])];
         assert_eq!(moves(&some, &nodes[1..]), [("q0".to_owned(), NodeId(2))]);
     }

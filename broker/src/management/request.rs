@@ -1,4 +1,4 @@
-//! What is asked for, and by whom.
+//! Parses and authenticates HTTP requests.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -24,10 +24,10 @@ use crate::{
     platform::Platform,
 };
 
-/// Bytes of a request's body: more than anybody's definitions have.
+/// The maximum size of a request body in bytes, enough for any realistic definitions file.
 const BODY_MAX: usize = 64 << 20;
 
-/// Who asks by `warren ctl`. The broker has no such user, and so none whose permissions are fewer.
+/// The user name for requests from `warren ctl`. No such user is stored, so no permissions restrict it.
 const OPERATOR: &str = "warren ctl";
 
 /// How long to wait for current metadata before a request is refused.
@@ -35,18 +35,20 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Asked {
     pub(super) method: Method,
-    /// The parts of the path, decoded.
+    /// The percent-decoded path segments.
     pub(super) path: Vec<String>,
     pub(super) query: BTreeMap<String, String>,
     body: Bytes,
-    /// Covers the body and its parsed form.
+    /// The memory reservation for the body and its parsed form.
     _memory: Option<Reservation>,
     pub(super) by: Authority,
 }
 
 impl Asked {
+    /// Authenticates and authorizes a request, then reads its body.
+    ///
     /// # Errors
-    /// With the answer, if the request is not to be served.
+    /// Returns the response to send if the request is refused.
     pub(super) async fn read(
         request: Request<Incoming>,
         server: &Server<impl Platform>,
@@ -54,7 +56,7 @@ impl Asked {
         peer: &str,
     ) -> Result<Self, Answer> {
         let (path, mut query) = read_uri(request.uri())?;
-        // RabbitMQ's tools say there why they close a connection.
+        // RabbitMQ's tools pass the reason for closing a connection in this header.
         if let Some(reason) = request.headers().get("x-reason").and_then(|reason| reason.to_str().ok()) {
             query.entry("reason".to_owned()).or_insert_with(|| reason.to_owned());
         }
@@ -77,7 +79,7 @@ impl Asked {
         let method = request.method().clone();
         let changes = method != Method::GET && method != Method::HEAD;
         if changes && is_from_elsewhere(request.headers()) {
-            return Err(Answer::forbidden("another site's page asks for a change"));
+            return Err(Answer::forbidden("cross-site requests may not make changes"));
         }
         let cluster = &server.cluster;
         let check = || rights::check(&by, &method, &path, cluster.meta().access());
@@ -103,16 +105,16 @@ impl Asked {
         &self.body
     }
 
-    /// What somebody asks who knows the cluster's secret, and so may do everything.
+    /// Builds a request with administrator rights, for an operator authenticated by the cluster secret.
     pub(super) fn by_operator(method: &str, path: &str, body: Vec<u8>) -> Result<Self, Answer> {
-        let wrong = |_| Answer::bad_request("no request of the HTTP API");
+        let wrong = |_| Answer::bad_request("invalid HTTP method or path");
         let (path, query) = read_uri(&path.parse().map_err(|error: InvalidUri| wrong(error.to_string()))?)?;
         let method = method.parse().map_err(|error: InvalidMethod| wrong(error.to_string()))?;
         let by = Authority { user: OPERATOR.to_owned(), tags: vec![ADMINISTRATOR.to_owned()] };
         Ok(Self { method, path, query, body: body.into(), _memory: None, by })
     }
 
-    /// The body, which may be left out.
+    /// Parses the body as a JSON object. An empty body counts as `{}`.
     pub(super) fn json(&self) -> Result<Json, Answer> {
         let text = self.body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&self.body);
         if text.is_empty() {
@@ -120,17 +122,17 @@ impl Asked {
         }
         let json: Json = serde_json::from_slice(text)
             .map_err(|error| Answer::bad_request(format!("the body is not JSON: {error}")))?;
-        if json.is_object() { Ok(json) } else { Err(Answer::bad_request("the body is no JSON object")) }
+        if json.is_object() { Ok(json) } else { Err(Answer::bad_request("the body must be a JSON object")) }
     }
 
-    /// The same request with another body.
+    /// Returns a request with the same user and method, the given body, and no path or query.
     pub(super) fn with(&self, body: &Json) -> Self {
         let by = Authority { user: self.by.user.clone(), tags: self.by.tags.clone() };
         let body = body.to_string().into();
         Self { method: self.method.clone(), path: Vec::new(), query: BTreeMap::new(), body, _memory: None, by }
     }
 
-    /// Whether a flag of the query is set.
+    /// Returns whether the query parameter `name` is `true`.
     pub(super) fn flag(&self, name: &str) -> bool {
         self.query.get(name).is_some_and(|value| value == "true")
     }
@@ -159,7 +161,7 @@ async fn read_body(mut body: Incoming, memory: &mut Reservation) -> Result<Bytes
     kept.map(Bytes::from)
 }
 
-/// The parts of a path, decoded, and the query.
+/// Returns the decoded path segments and query parameters.
 fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), Answer> {
     let decoded = |part: &str| percent_decode_str(part).decode_utf8().map(|part| part.into_owned());
     let parts = uri.path().split('/').filter(|part| !part.is_empty());
@@ -173,7 +175,7 @@ fn read_uri(uri: &Uri) -> Result<(Vec<String>, BTreeMap<String, String>), Answer
     Ok((path, query))
 }
 
-/// The name and password of whoever asks (HTTP Basic).
+/// Returns the user name and password from an HTTP Basic `Authorization` header.
 fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     let encoded = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = encoded.split_once(' ')?;
@@ -182,7 +184,8 @@ fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     Some((name.to_owned(), password.to_owned()))
 }
 
-/// Whether a browser sends this for a page of another site. It would add the user's password by itself.
+/// Returns whether a browser sent the request for a page of another site (CSRF). Browsers add the user's credentials
+/// automatically.
 fn is_from_elsewhere(headers: &HeaderMap) -> bool {
     let text = |name| headers.get(name).and_then(|value: &header::HeaderValue| value.to_str().ok());
     if text(header::HeaderName::from_static("sec-fetch-site"))

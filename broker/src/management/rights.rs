@@ -1,6 +1,6 @@
-//! The one table of which user may call which HTTP route. A route that is not in it is refused.
+//! The access rules for all HTTP routes. A route that is not listed here is refused.
 //!
-//! The rules are those of RabbitMQ 4. `tests/data/http-rights/rabbitmq.txt` has its recorded answers.
+//! The rules are those of RabbitMQ 4, whose recorded responses are in `tests/data/http-rights/rabbitmq.txt`.
 
 use hyper::Method;
 
@@ -20,12 +20,12 @@ enum Role {
     Administrator,
 }
 
-/// Methods, role and paths; the first match counts.
+/// Each row has HTTP methods, the required role and path patterns. The first match applies.
 ///
-/// In a path, `*` is any segment and `..` any remainder. `<visible>` is a virtual host in
-/// which the user has permissions, or any for an administrator. `<permitted>` needs permissions for every user.
+/// In a path, `*` is any segment and `..` any remainder. `<visible>` is a virtual host in which the user has
+/// permissions, or any for an administrator. `<permitted>` requires permissions even for an administrator.
 ///
-/// Handlers also apply the user's configure, write and read permissions, and filter lists by [`Authority::sees`].
+/// Handlers also apply the user's configure, write and read permissions, and filter lists by [`Principal::can_see`].
 const ROUTES: &[(&str, Role, &str)] = &[
     ("GET", Anyone, "metrics metrics/per-object health/live health/ready"),
     ("GET", Anyone, "api/health/checks/is-in-service api/health/checks/ready-to-serve-clients"),
@@ -50,7 +50,7 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("DELETE", Management, "api/queues/<permitted>/*/contents api/connections/*"),
     ("GET PUT DELETE", Policymaker, "api/policies/<visible>/* api/parameters/*/<visible>/* api/global-parameters/*"),
     ("GET", Policymaker, "api/parameters api/parameters/* api/parameters/*/<visible> api/global-parameters"),
-    // It names queues of every virtual host.
+    // Administrators only, because the response names queues of every virtual host.
     ("GET", Administrator, "api/nodes/here"),
     ("GET", Monitoring, "api/nodes api/nodes/*"),
     ("GET POST", Administrator, "api/definitions api/definitions/*"),
@@ -65,8 +65,10 @@ const ROUTES: &[(&str, Role, &str)] = &[
     ("POST", Administrator, "api/nodes/*/drain api/nodes/*/revive api/queues/*/*/leader"),
 ];
 
+/// Checks that the user may call a route.
+///
 /// # Errors
-/// 404 for a route that is not in the table, 401 if the user may not call it.
+/// 404 if the route is not in `ROUTES`; 401 if the user may not call it.
 pub(super) fn check(by: &Authority, method: &Method, path: &[String], access: &Access) -> Result<(), Answer> {
     let method = if method == Method::HEAD { "GET" } else { method.as_str() };
     let rows = ROUTES.iter().filter(|(methods, ..)| methods.split(' ').any(|listed| listed == method));

@@ -1,4 +1,4 @@
-//! Users and their permissions, as RabbitMQ's API names them.
+//! The user and permission endpoints of the management API.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use hyper::StatusCode;
@@ -18,21 +18,21 @@ use crate::{
     routing::{AccessChange, Hashing, MetaOperation, Permission, TopicPermission, User},
 };
 
-/// A permission for everything.
+/// The permission pattern that matches every name.
 const ALL: &str = ".*";
 
-/// The algorithms by which passwords are stored, with RabbitMQ's names for them.
+/// The password hashing algorithms, with their names in the API.
 const ALGORITHMS: [(Hashing, &str); 3] = [
     (Hashing::Sha256, "rabbit_password_hashing_sha256"),
     (Hashing::Sha512, "rabbit_password_hashing_sha512"),
-    // RabbitMQ has none like it.
+    // RabbitMQ has no Argon2 equivalent.
     (Hashing::Argon2, "warren_password_hashing_argon2id"),
 ];
 
-/// A user as a request or a file of definitions describes one.
+/// A user as given in a request body or a definitions file.
 #[derive(Clone)]
 pub(super) enum Described {
-    /// With a password that is stored already.
+    /// The password is already hashed.
     Stored(User),
     Told {
         password: String,
@@ -41,7 +41,7 @@ pub(super) enum Described {
 }
 
 impl Described {
-    /// The user, if it was described with a password hash.
+    /// Returns the user if the password is already hashed.
     pub(super) fn stored(&self) -> Option<&User> {
         match self {
             Self::Stored(user) => Some(user),
@@ -84,7 +84,7 @@ impl<P: Platform> Management<P> {
             .permissions()
             .iter()
             .map(|((user, vhost), it)| permission(user, vhost, [&it.configure, &it.write, &it.read]));
-        // Users of a node's settings may do everything.
+        // Users from a node's configuration have full permissions in every virtual host.
         let set = self.server.config.users.keys().filter(|name| meta.access().user(name).is_none());
         let set: Vec<&String> = set.collect();
         let everywhere = meta.vhosts().flat_map(|vhost| set.iter().map(move |user| permission(user, vhost, [ALL; 3])));
@@ -110,7 +110,8 @@ impl<P: Platform> Management<P> {
         Ok(created(!known))
     }
 
-    /// A user of the nodes' settings may do everything, and still may after its password or tags were changed here.
+    /// Stores full permissions for a user from the node's configuration, so that the user keeps them when the API
+    /// changes the password or tags.
     pub(super) async fn keep_rights(&self, user: &str) -> Result<(), Answer> {
         if !self.server.has_user(user) || self.cluster.meta().access().user(user).is_some() {
             return Ok(());
@@ -129,7 +130,7 @@ impl<P: Platform> Management<P> {
         }
         self.change_access(AccessChange::User { name: name.to_owned(), user: None }).await?;
         for connection in self.connections().await.iter().filter(|it| it["user"] == name) {
-            // It may have ended by itself.
+            // Ignore errors: the client may have disconnected meanwhile.
             let reason = format!("user '{name}' is deleted");
             self.close_connection(connection["name"].as_str().unwrap_or_default(), &reason).await.ok();
         }
@@ -139,7 +140,7 @@ impl<P: Platform> Management<P> {
     pub(super) async fn delete_users(&self, asked: &Asked) -> Result<Answer, Answer> {
         let body = asked.json()?;
         let named = body["users"].as_array().into_iter().flatten().filter_map(Json::as_str);
-        // Whoever is gone already was to go.
+        // Users that do not exist count as already deleted.
         for name in named.filter(|name| self.server.has_user(name)) {
             self.delete_user(name).await?;
         }
@@ -184,7 +185,7 @@ impl<P: Platform> Management<P> {
         let permission = topic_permission(&body)?;
         self.check_vhost(vhost)?;
         if self.cluster.meta().access().user(user).flatten().is_none() {
-            return Err(Answer::bad_request(format!("there is no user '{user}' who was made here")));
+            return Err(Answer::bad_request(format!("user '{user}' does not exist or is defined only in --users")));
         }
         let change = AccessChange::Topics {
             user: user.to_owned(),
@@ -196,7 +197,7 @@ impl<P: Platform> Management<P> {
         Ok(Answer::status(StatusCode::CREATED))
     }
 
-    /// Takes the permissions for one exchange away, or for all.
+    /// Removes a user's topic permissions for the exchange `only`, or for all exchanges.
     pub(super) async fn forbid_topics(&self, vhost: &str, user: &str, only: Option<&str>) -> Result<Answer, Answer> {
         let of_user = |key: &&(String, String, String)| {
             key.0 == user && key.1 == vhost && only.is_none_or(|exchange| key.2 == exchange)
@@ -221,7 +222,7 @@ pub(super) fn user(body: &Json) -> Result<Described, Answer> {
         Json::Null => Vec::new(),
         Json::String(text) => text.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(str::to_owned).collect(),
         Json::Array(tags) => tags.iter().filter_map(Json::as_str).map(str::to_owned).collect(),
-        other => return Err(Answer::bad_request(format!("tags are a text or a list, not {other}"))),
+        other => return Err(Answer::bad_request(format!("tags must be a string or a list, not {other}"))),
     };
     if let Some(password) = body["password"].as_str() {
         return Ok(Described::Told { password: password.to_owned(), tags });
@@ -233,12 +234,12 @@ pub(super) fn user(body: &Json) -> Result<Described, Answer> {
         None => Hashing::default(),
         Some(name) => {
             let known = ALGORITHMS.iter().find(|(_, known)| *known == name).map(|(hashing, _)| *hashing);
-            known.ok_or_else(|| Answer::bad_request(format!("hashing_algorithm '{name}' is not known here")))?
+            known.ok_or_else(|| Answer::bad_request(format!("hashing_algorithm '{name}' is not supported")))?
         }
     };
     let user = User { password, hashing, tags };
     if !user.is_sound() {
-        return Err(Answer::bad_request("password_hash is no Argon2 that can be checked in reasonable time"));
+        return Err(Answer::bad_request("password_hash is not a valid Argon2 hash, or is too costly to verify"));
     }
     Ok(Described::Stored(user))
 }
@@ -255,12 +256,14 @@ pub(super) fn topic_permission(body: &Json) -> Result<TopicPermission, Answer> {
     Ok(TopicPermission { write: pattern(body, "write")?, read: pattern(body, "read")? })
 }
 
+/// Reads a permission pattern from the field `name`.
+///
 /// # Errors
-/// If it is missing, or no regular expression.
+/// 400 if the field is missing or is not a valid regular expression.
 fn pattern(body: &Json, name: &str) -> Result<String, Answer> {
     let text = body[name].as_str().ok_or_else(|| Answer::bad_request(format!("{name} is missing")))?;
     match crate::routing::compile_pattern(text) {
         Ok(_) => Ok(text.to_owned()),
-        Err(error) => Err(Answer::bad_request(format!("{name} is no regular expression: {error}"))),
+        Err(error) => Err(Answer::bad_request(format!("{name} is not a valid regular expression: {error}"))),
     }
 }

@@ -1,4 +1,4 @@
-//! Field tables and properties of AMQP as RabbitMQ's HTTP API writes them in JSON, and back.
+//! Converts AMQP field tables and message properties to and from the JSON of RabbitMQ's HTTP API.
 
 use amq_protocol::{
     protocol::basic::AMQPProperties,
@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json, json};
 use super::{answer::Answer, changes::short};
 use crate::routing::{Arguments, Value};
 
-/// Arguments as the metadata has them.
+/// Converts stored `Arguments` to a JSON object.
 pub(super) fn arguments(arguments: &Arguments) -> Json {
     arguments.iter().map(|(name, value)| (name.clone(), argument(value))).collect::<Map<_, _>>().into()
 }
@@ -53,7 +53,7 @@ fn from_amqp(value: &AMQPValue) -> Json {
     }
 }
 
-/// The object with the fields of `more`, which count where both have one.
+/// Merges the fields of `more` into `object`, overwriting fields with the same name.
 pub(super) fn extended(mut object: Json, more: &Json) -> Json {
     if let (Some(fields), Some(more)) = (object.as_object_mut(), more.as_object()) {
         fields.extend(more.clone());
@@ -61,10 +61,10 @@ pub(super) fn extended(mut object: Json, more: &Json) -> Json {
     object
 }
 
-/// A JSON object as a table; anything else is an empty one.
+/// Converts a JSON object to a field table. Any other JSON value yields an empty table.
 ///
 /// # Errors
-/// If a name is too long.
+/// 400 if a key exceeds 255 bytes.
 pub(super) fn to_table(json: &Json) -> Result<FieldTable, Answer> {
     let mut table = FieldTable::default();
     for (name, value) in json.as_object().into_iter().flatten() {
@@ -73,7 +73,7 @@ pub(super) fn to_table(json: &Json) -> Result<FieldTable, Answer> {
     Ok(table)
 }
 
-/// The same as the metadata has them.
+/// Converts a JSON object to `Arguments`, the form stored in the metadata.
 pub(super) fn to_arguments(json: &Json) -> Result<Arguments, Answer> {
     Ok(crate::amqp::arguments(&to_table(json)?))
 }
@@ -93,7 +93,7 @@ fn to_amqp(json: &Json) -> Result<AMQPValue, Answer> {
     })
 }
 
-/// A message's properties; only those that it has.
+/// Converts message properties to JSON, omitting unset properties.
 pub(super) fn from_properties(properties: &AMQPProperties) -> Json {
     let mut json = Map::new();
     let texts = [
@@ -128,8 +128,10 @@ pub(super) fn from_properties(properties: &AMQPProperties) -> Json {
     json.into()
 }
 
+/// Converts JSON to message properties.
+///
 /// # Errors
-/// If a text is longer than AMQP can say.
+/// 400 if a string property or header name exceeds 255 bytes.
 pub(super) fn to_properties(json: &Json) -> Result<AMQPProperties, Answer> {
     let text = |name: &str| json.get(name).and_then(Json::as_str);
     let number = |name: &str| json.get(name).and_then(Json::as_u64);

@@ -1,4 +1,5 @@
-//! The operator's side: to whoever leads, again and again, until there is an answer or no time is left.
+//! The client side of operator requests. Follows redirects to the leader and retries until a final reply or the
+//! timeout.
 
 use std::{future::Future, io, time::Duration};
 
@@ -10,12 +11,12 @@ use crate::{
     replication::{operator_frame, read_operator_frame},
 };
 
-/// A node that does not answer for so long is given up, and another one is asked.
+/// How long to wait for a node's reply before trying the next node.
 const ANSWER_LIMIT: Duration = Duration::from_secs(8);
-/// Between two attempts.
+/// The delay between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// What asking takes of the world. Every platform will do.
+/// The network and clock that operator requests need. Implemented for every `Platform`.
 #[expect(async_fn_in_trait, reason = "an operator is single-threaded: no future of it needs to be Send")]
 pub trait Asker {
     type Stream: AsyncRead + AsyncWrite + Unpin;
@@ -23,7 +24,7 @@ pub trait Asker {
     /// Connects to `address` (`host:port`).
     async fn connect(&self, address: &str) -> io::Result<Self::Stream>;
 
-    /// Monotonic time.
+    /// Returns the monotonic time.
     fn now(&self) -> Duration;
 
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
@@ -45,22 +46,22 @@ impl<P: Platform> Asker for P {
     }
 }
 
-/// Why there is no answer.
+/// Why an operator request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskError {
-    /// The cluster will not do it.
+    /// The cluster refused the request.
     #[error("{0}")]
     Refused(String),
-    /// Nobody did it in time, the last time for this reason. It may still come about.
+    /// The request timed out, but may still take effect. `last` is the reason why the last attempt failed.
     #[error("not done within {within:?}: {last}")]
     Unfinished { within: Duration, last: String },
 }
 
-/// Asks the cluster whose nodes await each other at `addresses` (one of them is enough) for `request`, for as long as
-/// `within`. Never yields [`Reply::Elsewhere`], [`Reply::Later`] or [`Reply::Refused`].
+/// Sends `request` to the cluster, following redirects and retrying for up to `within`. `addresses` are cluster
+/// addresses of nodes; one is enough. Never returns [`Reply::Elsewhere`], [`Reply::Later`] or [`Reply::Refused`].
 ///
 /// # Errors
-/// See [`AskError`].
+/// Returns a [`RequestError`] if the request is refused or times out.
 pub async fn ask<A: Asker>(
     asker: &A,
     addresses: &[String],
@@ -69,7 +70,7 @@ pub async fn ask<A: Asker>(
 ) -> Result<Reply, AskError> {
     let deadline = asker.now() + within;
     let mut last = "there is no node to ask".to_owned();
-    // An answer was lost, or what it was about was begun and not seen to end: it may have been done.
+    // Set if an attempt may have taken effect: its reply was lost, or the change had started but not finished.
     let mut unsure = false;
     let mut turns = addresses.iter().cycle();
     let mut next: Option<String> = None;
@@ -85,7 +86,7 @@ pub async fn ask<A: Asker>(
         };
         match answer {
             Ok(Reply::Elsewhere { node, address }) => {
-                last = format!("{node} was said to lead");
+                last = format!("redirected to {node}");
                 next = Some(address);
                 continue;
             }
@@ -98,15 +99,17 @@ pub async fn ask<A: Asker>(
             Ok(Reply::Refused { reason, .. }) => return Err(AskError::Refused(reason)),
             Ok(reply) => return Ok(reply),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                return Err(AskError::Refused(format!("{address} has another secret")));
+                return Err(AskError::Refused(format!("{address} uses a different secret: check --secret")));
             }
-            // The time is up: what was heard before says more.
+            // The deadline cut this attempt short. Keep the previous error, which is more informative.
             Err(_) if left < ANSWER_LIMIT && asker.now() >= deadline => break,
             Err(error) => {
                 unsure |= error.kind() != io::ErrorKind::ConnectionRefused;
                 last = match error.kind() {
                     io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => {
-                        format!("{address} hangs up: the node is stopping, or only one side has a --secret")
+                        format!(
+                            "{address} closed the connection: the node is stopping, or only one side has a --secret"
+                        )
                     }
                     _ => format!("{address}: {error}"),
                 };
@@ -115,17 +118,18 @@ pub async fn ask<A: Asker>(
         asker.sleep(PAUSE).await;
     }
     if unsure {
-        last.push_str("; it may still come about");
+        last.push_str("; the request may still take effect");
     }
     Err(AskError::Unfinished { within, last })
 }
 
-/// Asks one node, once. Whoever calls sees to it that this ends.
+/// Sends one request to one node and reads the reply. The caller must apply a timeout.
 pub(crate) async fn exchange<A: Asker>(asker: &A, address: &str, request: &Request) -> io::Result<Reply> {
     let mut stream = asker.connect(address).await?;
     let request = postcard::to_stdvec(request).expect("plain structs in memory always encode");
     operator_frame(&mut stream, request).await?;
     let reply = read_operator_frame(&mut stream).await?;
-    postcard::from_bytes(&reply)
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the answer is in another version's words"))
+    postcard::from_bytes(&reply).map_err(|_| {
+        io::Error::new(io::ErrorKind::InvalidData, "cannot decode the reply: the node runs another version")
+    })
 }

@@ -1,5 +1,5 @@
-//! Nodes that join the cluster and leave it. The metadata is changed at once; the groups follow one by one, each by its
-//! own leader, and this node watches them in its own replicas.
+//! Adds and removes cluster members. The metadata changes first. Each Raft group's leader then updates its own
+//! membership, and this node polls its local replicas until all have done so.
 
 use super::{
     Change, Reply,
@@ -36,7 +36,7 @@ impl<P: Platform> Desk<P> {
     pub(super) async fn remove_member(&self, node: NodeId) -> Reply {
         let before = self.cluster.nodes();
         if node == self.own() {
-            // It is about to be cut off, and could not tell how that ended.
+            // Redirect: a node that removes itself is disconnected before it can report the result.
             return match before.iter().find(|other| **other != node) {
                 Some(other) => self.elsewhere(*other),
                 None => refused(format!("{node} is the last member of the cluster")),
@@ -55,7 +55,7 @@ impl<P: Platform> Desk<P> {
         }
     }
 
-    /// Changes the metadata.
+    /// Commits a metadata operation. On refusal or timeout, returns the reply for the operator.
     async fn decide(&self, operation: MetaOperation) -> Result<(), Reply> {
         tokio::select! {
             biased;
@@ -69,12 +69,13 @@ impl<P: Platform> Desk<P> {
         }
     }
 
-    /// Whether what this node has applied of the metadata is known to a majority as committed.
+    /// Returns whether a majority knows that the metadata applied on this node is committed. Checked by committing a
+    /// barrier.
     async fn is_settled(&self) -> bool {
         self.decide(MetaOperation::Barrier).await.is_ok()
     }
 
-    /// Whether every group here has the node among its members, and the metadata among its voters.
+    /// Returns whether the local replicas list `node` as a member of every queue and a voter of the metadata.
     async fn is_everywhere(&self, node: NodeId) -> bool {
         self.every_group(|group, status| {
             let votes = status.members.voters.contains(&node);
@@ -83,7 +84,7 @@ impl<P: Platform> Desk<P> {
         .await
     }
 
-    /// Whether no group here has the node among its members.
+    /// Returns whether no local replica lists `node` as a member.
     async fn is_nowhere(&self, node: NodeId) -> bool {
         let nowhere =
             |status: &GroupStatus| !status.members.voters.contains(&node) && !status.members.learners.contains(&node);
@@ -92,7 +93,7 @@ impl<P: Platform> Desk<P> {
 
     async fn every_group(&self, holds: impl Fn(GroupId, &GroupStatus) -> bool) -> bool {
         let queues: Vec<GroupId> = self.cluster.meta().queues().map(|(_, queue)| queue.group).collect();
-        // Queues that live on one node have no members.
+        // Transient queues have no Raft group.
         let queues = queues.into_iter().filter(|group| !group.is_transient());
         for group in std::iter::once(GroupId::META).chain(queues) {
             match self.driver.status(group).await {

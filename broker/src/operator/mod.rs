@@ -1,8 +1,8 @@
-//! What whoever runs a cluster may ask of it: who its members are, another leader, a voter more or less.
+//! The operator protocol: requests to list and change members, transfer leadership, and add or remove voters.
 //!
-//! A request comes on the port where nodes meet, as the first and only frame of a stream; one reply goes back. Any node
-//! takes any request; one that does not lead what the request is about says who does, and [`ask()`] goes there. So
-//! `warren ctl` and a simulated operator walk the same way, over the same network that nodes use.
+//! A request is the only frame of a connection to the cluster port, and gets one reply. Any node accepts any request. A
+//! node that does not lead the affected group redirects to the leader, and [`send_request()`] follows the redirect.
+//! `warren ctl` and the simulated operator therefore use the same code, over the same network as the nodes.
 //!
 //! Like all traffic between nodes, requests are encrypted and authenticated only if the nodes share a secret.
 
@@ -26,50 +26,52 @@ use crate::{
     routing::{ROOT, split},
 };
 
-/// What an operator wants.
+/// A request from an operator to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
-    /// Who leads, votes and follows in each group.
+    /// Lists the leader, voters and learners of each Raft group.
     Members,
-    /// Let `to`, a voter, lead the queue.
+    /// Transfers the queue's leadership to the voter `to`.
     TransferLeader { queue: String, to: NodeId },
-    /// Let `node`, which follows the queue as a learner, vote in it.
+    /// Promotes `node` from learner to voter of the queue.
     GrowQueue { queue: String, node: NodeId },
-    /// Let `node` follow the queue without a vote. If it leads the queue, another voter takes over first.
+    /// Demotes `node` to a learner of the queue. If it is the leader, leadership is transferred first.
     ShrinkQueue { queue: String, node: NodeId },
-    /// Let `node`, which awaits the others at `address`, join the cluster.
+    /// Adds `node`, whose cluster address is `address`, to the cluster.
     AddMember { node: NodeId, address: String },
-    /// Take `node` out of the cluster, for good.
+    /// Permanently removes `node` from the cluster.
     RemoveMember { node: NodeId },
-    /// What the node that is asked knows alone: its clients, and the queues that live on it.
+    /// Fetches the receiving node's local state: its clients and transient queues.
     Report,
-    /// End the connection of that name, if the node that is asked has it.
+    /// Closes the named connection, if the receiving node has it.
     CloseConnection { name: String, reason: String },
-    /// Which of the node's clients' consumers wait until they are the single active one. Older nodes do not understand.
+    /// Lists the node's consumers that are waiting to become the single active consumer. Older nodes do not support
+    /// this request.
     WaitingConsumers,
-    /// Take a node out of service while its operator works on it, or take it back. From here on, older nodes do not
-    /// understand either.
+    /// Takes a node out of service for maintenance, or returns it to service. Older nodes do not support this or the
+    /// following variants.
     Drain { node: NodeId, drained: bool },
-    /// Whether the node that is asked is out of service.
+    /// Queries whether the receiving node is drained.
     IsDrained,
-    /// How many entries of the queue's log each member lacks.
+    /// Queries how many log entries each replica of the queue lags behind.
     Behind { queue: String },
-    /// A request of the HTTP API, which whoever knows the cluster's secret may make without a password.
+    /// A management API request. The cluster secret authorizes it, so no password is needed.
     Api { method: String, path: String, body: Vec<u8> },
 }
 
 impl Request {
-    /// What is to change, in words; `None` if nothing is, or if the HTTP API's log says it.
+    /// Describes the requested change for the log. Returns `None` for read-only requests, and for API requests, which
+    /// are logged separately.
     fn change(&self) -> Option<String> {
         Some(match self {
-            Self::TransferLeader { queue, to } => format!("{to} is to lead {}", queue_named(queue)),
-            Self::GrowQueue { queue, node } => format!("{node} is to vote in {}", queue_named(queue)),
-            Self::ShrinkQueue { queue, node } => format!("{node} is to vote no more in {}", queue_named(queue)),
-            Self::AddMember { node, address } => format!("{node} at {address} is to join the cluster"),
-            Self::RemoveMember { node } => format!("{node} is to leave the cluster for good"),
-            Self::CloseConnection { name, reason } => format!("the connection {name} is to end: {reason}"),
-            Self::Drain { node, drained: true } => format!("{node} is to go out of service"),
-            Self::Drain { node, drained: false } => format!("{node} is to come back into service"),
+            Self::TransferLeader { queue, to } => format!("make {to} the leader of {}", queue_named(queue)),
+            Self::GrowQueue { queue, node } => format!("promote {node} to voter of {}", queue_named(queue)),
+            Self::ShrinkQueue { queue, node } => format!("demote {node} to learner of {}", queue_named(queue)),
+            Self::AddMember { node, address } => format!("add {node} at {address} to the cluster"),
+            Self::RemoveMember { node } => format!("remove {node} from the cluster"),
+            Self::CloseConnection { name, reason } => format!("close connection {name}: {reason}"),
+            Self::Drain { node, drained: true } => format!("drain {node}"),
+            Self::Drain { node, drained: false } => format!("revive {node}"),
             Self::Members
             | Self::Report
             | Self::WaitingConsumers
@@ -80,7 +82,7 @@ impl Request {
     }
 }
 
-/// A queue as people call it.
+/// Formats a queue's name for messages, adding its virtual host unless that is "/".
 fn queue_named(full_name: &str) -> String {
     match split(full_name) {
         (ROOT, name) => format!("queue '{name}'"),
@@ -88,66 +90,68 @@ fn queue_named(full_name: &str) -> String {
     }
 }
 
-/// What a node answers.
+/// A node's reply to an operator request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
     Members(Vec<GroupMembers>),
     Done(Change),
-    /// Another node leads what the request is about, and awaits it at `address`.
+    /// A redirect: send the request to `node` at `address`, usually the leader of the affected group.
     Elsewhere {
         node: NodeId,
         address: String,
     },
-    /// Not now, for this reason: ask again. What was begun may still come about.
+    /// A temporary failure with its reason; the client should retry. A change that has started may still take effect.
     Later(String),
-    /// Not at all, for this reason. `already`: because all is as was asked, namely so.
+    /// A permanent refusal. If the requested state already holds, `already` describes that state.
     Refused {
         reason: String,
         already: Option<Change>,
     },
     Report(Box<NodeReport>),
-    /// Whether there was such a connection.
+    /// Whether the connection to close existed on this node.
     Closed(bool),
     WaitingConsumers(Vec<ConsumerName>),
     Drained(bool),
     Behind(BTreeMap<NodeId, u64>),
-    /// An HTTP status, and a body.
+    /// The HTTP status and body of a management API response.
     Api(u16, Vec<u8>),
 }
 
-/// What a request has changed.
+/// The effect of a completed operator request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// `from` is `None` if the answer to an earlier attempt was lost.
+    /// Leadership was transferred. `from` is `None` if the reply to an earlier attempt was lost.
     Leader { from: Option<NodeId>, to: NodeId },
-    /// Voters before and after; `before` is `None` if the answer to an earlier attempt was lost.
+    /// A queue's voters changed. `before` is `None` if the reply to an earlier attempt was lost.
     Voters { before: Option<Vec<NodeId>>, after: Vec<NodeId> },
-    /// The cluster's members before and after, likewise.
+    /// The cluster's members changed. `before` is `None` if the reply to an earlier attempt was lost.
     Cluster { before: Option<Vec<NodeId>>, after: Vec<NodeId> },
-    /// Whether a node is out of service.
+    /// A node was drained or returned to service.
     Drained { node: NodeId, drained: bool },
 }
 
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Leader { from: Some(from), to } => write!(f, "{from} led, {to} leads"),
-            Self::Leader { from: None, to } => write!(f, "{to} leads"),
+            Self::Leader { from: Some(from), to } => write!(f, "the leader changed from {from} to {to}"),
+            Self::Leader { from: None, to } => write!(f, "the leader is now {to}"),
             Self::Voters { before: Some(before), after } => {
-                write!(f, "{} voted, {} vote", listed(before), listed(after))
+                write!(f, "the voters changed from {} to {}", listed(before), listed(after))
             }
-            Self::Voters { before: None, after } => write!(f, "{} vote", listed(after)),
+            Self::Voters { before: None, after } => write!(f, "the voters are now {}", listed(after)),
             Self::Cluster { before: Some(before), after } => {
-                write!(f, "{} were the cluster, {} are", listed(before), listed(after))
+                write!(f, "the members changed from {} to {}", listed(before), listed(after))
             }
-            Self::Cluster { before: None, after } => write!(f, "{} are the cluster", listed(after)),
-            Self::Drained { node, drained: true } => write!(f, "{node} takes no clients, and others lead its queues"),
-            Self::Drained { node, drained: false } => write!(f, "{node} takes clients again"),
+            Self::Cluster { before: None, after } => write!(f, "the members are now {}", listed(after)),
+            Self::Drained { node, drained: true } => {
+                write!(f, "{node} is drained: it accepts no clients, and other nodes lead its queues")
+            }
+            Self::Drained { node, drained: false } => write!(f, "{node} accepts clients again"),
         }
     }
 }
 
-/// "n1, n3".
+/// Formats node ids as "n1, n3", or "none" if the list is empty.
 pub fn listed(nodes: &[NodeId]) -> String {
     if nodes.is_empty() {
         return "none".to_owned();

@@ -1,4 +1,4 @@
-//! What only a node itself knows: its clients, the queues that live on it alone, and how it is.
+//! A node's report of its local state: clients, transient queues and resource use.
 
 use std::time::Duration;
 
@@ -13,15 +13,15 @@ use crate::{
 pub struct NodeReport {
     pub node: NodeId,
     pub version: String,
-    /// Since the process started.
+    /// The time since the process started.
     pub uptime: Duration,
-    /// Bytes of memory that the process uses, if the system says so.
+    /// The process's memory use in bytes, if the operating system reports it.
     pub memory: Option<u64>,
-    /// Bytes of messages that its queues hold in memory.
+    /// The bytes of messages that the node's queues hold in memory.
     pub contents: u64,
-    /// Publishers have to wait for room on its disk.
+    /// Whether the node's free disk space is low enough to block publishers.
     pub disk_is_low: bool,
-    /// How many connections there have been.
+    /// The number of connections opened since the process started.
     pub connections_total: u64,
     pub connections: Vec<ConnectionStatus>,
     pub queues: Vec<LocalQueue>,

@@ -1,4 +1,4 @@
-//! The node's side: begins what was asked for, and watches until it has come about.
+//! The server side of operator requests: starts the requested change and polls until it has taken effect.
 
 use std::{cell::OnceCell, collections::BTreeMap, future::Future, pin::Pin, rc::Rc, time::Duration};
 
@@ -12,23 +12,23 @@ use crate::{
     routing::MetaOperation,
 };
 
-/// How long a node watches for what it has begun.
+/// How long a node waits for a requested change to take effect.
 pub(super) const WATCH_LIMIT: Duration = Duration::from_secs(5);
 const WATCH_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How long to wait for another node's word.
+/// How long to wait for another node's reply.
 const LOOK_LIMIT: Duration = Duration::from_secs(1);
 
-/// Answers requests of the HTTP API: method, path and body.
+/// Handles a management API request: takes method, path and body, and returns status and body.
 pub(crate) type Api = Box<dyn Fn(String, String, Vec<u8>) -> Pin<Box<dyn Future<Output = (u16, Vec<u8>)>>>>;
 
-/// Where a node takes operators' requests.
+/// Serves operator requests on a node.
 pub(crate) struct Desk<P: Platform> {
     pub(super) cluster: Cluster<P>,
     pub(super) driver: DriverHandle,
-    /// Where each node that this one was told of at its start awaits the others, and operators.
+    /// The cluster addresses of the nodes configured at startup.
     peers: BTreeMap<NodeId, String>,
-    /// There is none until clients can be served.
+    /// The management API handler. Unset until the node can serve clients.
     api: OnceCell<Api>,
 }
 
@@ -37,12 +37,12 @@ impl<P: Platform> Desk<P> {
         Rc::new(Self { cluster, driver, peers, api: OnceCell::new() })
     }
 
-    /// Passes requests of the HTTP API on to `api`. To be called once.
+    /// Installs the handler for management API requests. Panics if called twice.
     pub(crate) fn offer(&self, api: Api) {
-        self.api.set(api).ok().expect("there is one HTTP API");
+        self.api.set(api).ok().expect("the API handler is set only once");
     }
 
-    /// Answers the request that came as the first frame of `stream`.
+    /// Spawns a task that handles `request`, the first frame of `stream`, and writes the reply.
     pub(crate) fn take(self: &Rc<Self>, mut stream: P::Stream, request: Bytes) {
         let desk = Rc::clone(self);
         self.cluster.platform().spawn("operator", async move {
@@ -50,20 +50,20 @@ impl<P: Platform> Desk<P> {
                 Ok(request) => {
                     let change = request.change();
                     let reply = desk.answer(request).await;
-                    // To look changes nothing, and some look all the time.
+                    // Log only changes, because monitoring tools send read-only requests constantly.
                     match (change, &reply) {
                         (None, _) | (_, Reply::Elsewhere { .. }) => {}
                         (Some(change), Reply::Refused { reason, .. } | Reply::Later(reason)) => {
-                            tracing::info!("an operator: {change}: not done: {reason}");
+                            tracing::info!("operator request: {change}: not done: {reason}");
                         }
-                        (Some(change), _) => tracing::info!("an operator: {change}"),
+                        (Some(change), _) => tracing::info!("operator request: {change}"),
                     }
                     reply
                 }
                 Err(_) => refused(format!("{} does not understand the request", desk.own())),
             };
             let reply = postcard::to_stdvec(&reply).expect("plain structs in memory always encode");
-            // Who has hung up hears nothing.
+            // Ignore errors: the operator may have disconnected.
             operator_frame(&mut stream, reply).await.ok();
         });
     }
@@ -101,13 +101,15 @@ impl<P: Platform> Desk<P> {
 
     async fn drain(&self, node: NodeId, drained: bool) -> Reply {
         if !self.cluster.nodes().contains(&node) {
-            return refused(format!("{node} is no member of this cluster"));
+            return refused(format!("{node} is not a member of this cluster"));
         }
         if node != self.own() {
             return self.elsewhere(node);
         }
         if drained && !self.others_serve().await {
-            return refused(format!("no other node takes clients: {node}'s would have nowhere to go"));
+            return refused(format!(
+                "cannot drain {node}: no other node accepts clients, so its clients would have nowhere to go"
+            ));
         }
         if drained {
             self.cluster.drain().await;
@@ -117,7 +119,7 @@ impl<P: Platform> Desk<P> {
         Reply::Done(Change::Drained { node, drained })
     }
 
-    /// Whether another node takes clients.
+    /// Returns whether any other node is reachable and not drained.
     async fn others_serve(&self) -> bool {
         let platform = self.cluster.platform();
         for node in self.cluster.nodes().into_iter().filter(|node| *node != self.own()) {
@@ -146,7 +148,7 @@ impl<P: Platform> Desk<P> {
         }
     }
 
-    /// That there is no such queue is only true once this node has caught up.
+    /// Returns a queue's group id. Catches up with the metadata before reporting that the queue does not exist.
     async fn group(&self, queue: &str) -> Result<GroupId, Reply> {
         let known = || self.cluster.meta().queue(queue).map(|queue| queue.group);
         if let Some(group) = known() {
@@ -230,7 +232,8 @@ impl<P: Platform> Desk<P> {
         }
     }
 
-    /// Lets another voter lead, so that this one can lose its vote. The new leader is to be asked then.
+    /// Transfers leadership to another voter so that this node can be demoted, then redirects the operator to the new
+    /// leader.
     async fn hand_over(&self, group: GroupId, queue: &str, before: &GroupStatus) -> Reply {
         let own = self.own();
         let mut last = Reply::Later(format!("nobody can take {name} over", name = queue_named(queue)));
@@ -271,7 +274,7 @@ impl<P: Platform> Desk<P> {
         }
     }
 
-    /// Looks until `holds`; false if that takes too long.
+    /// Polls until `condition` is true. Returns false after `CHANGE_TIMEOUT`.
     pub(super) async fn watch_all(&self, holds: impl AsyncFn() -> bool) -> bool {
         let platform = self.cluster.platform();
         let deadline = platform.now() + WATCH_LIMIT;
@@ -284,7 +287,7 @@ impl<P: Platform> Desk<P> {
         false
     }
 
-    /// Looks at a group until `seen` has something to say, or too long.
+    /// Polls a group's status until `check` returns `Some`. Returns `None` after `CHANGE_TIMEOUT`.
     async fn watch<T>(&self, group: GroupId, seen: impl Fn(&GroupStatus) -> Option<T>) -> Option<T> {
         let platform = self.cluster.platform();
         let deadline = platform.now() + WATCH_LIMIT;

@@ -1,9 +1,9 @@
-//! The real world: tokio sockets, a folder of files, the system's clock and its randomness.
+//! The production platform: tokio sockets, a data folder, the system clock and system randomness.
 //!
-//! Must run inside a `tokio::task::LocalSet`: a node is single-threaded, only the disk's blocking calls leave its
-//! thread.
+//! Must run inside a `tokio::task::LocalSet`, because a node is single-threaded. Only blocking work runs on other
+//! threads.
 
-#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this is what stands behind the seam")]
+#![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "this module implements the real platform")]
 
 mod disk;
 mod identity;
@@ -39,13 +39,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::journal::Journal;
 use super::{Chaos, Listener, NodeId, Observation, Platform, Sabotage};
 
-/// A peer that vanished without a word is noticed after this, whether or not there is something to send to it. Linux by
-/// itself would take a quarter of an hour, or for ever. The simulated network has the same values.
+/// The time after which TCP drops the connection to an unresponsive peer, with or without data in flight. The Linux
+/// default is about 15 minutes, or never if idle. The simulated network uses the same values.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// A dial that is not answered counts as timed out after this long; the kernel alone would try for minutes.
+/// The timeout of a connection attempt. The kernel alone would retry for minutes.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The platform of `warren serve`.
@@ -54,20 +54,20 @@ pub struct RealPlatform {
     node: NodeId,
     disk: RealDisk,
     origin: Instant,
-    // Spreads timers and names; nothing secret is drawn from it.
+    // Used for timer jitter and generated names, never for secrets.
     random: Rc<RefCell<Xoshiro256PlusPlus>>,
-    /// Where TLS is spoken, and as whom.
+    /// The listen addresses that use TLS, each with its identity.
     secure: Vec<(String, Identity)>,
-    /// Where the other nodes connect, and what they know this one by.
+    /// The cluster listen address, and the shared secret that authenticates nodes.
     secret: Option<(String, Secret)>,
     journal: Rc<Journal>,
 }
 
 impl RealPlatform {
-    /// A platform for `node` with its files in `data_dir`, which is created if it is missing.
+    /// Creates a platform for `node` with its files in `data_dir`, which is created if it is missing.
     ///
     /// # Errors
-    /// `ResourceBusy` when another process uses the folder; whatever the file system says.
+    /// Returns `ResourceBusy` if another process uses the folder, or any file system error.
     pub fn new(node: NodeId, data_dir: &Path) -> io::Result<Self> {
         let random = Xoshiro256PlusPlus::try_from_rng(&mut SysRng).map_err(io::Error::other)?;
         Ok(Self {
@@ -81,19 +81,19 @@ impl RealPlatform {
         })
     }
 
-    /// Who connects to `address` speaks TLS, and meets `identity`.
+    /// Enables TLS on the listener at `address`, with the certificates of `identity`.
     pub fn with_tls(self, address: String, identity: Identity) -> Self {
         let secure = self.secure.into_iter().chain([(address, identity)]).collect();
         Self { secure, ..self }
     }
 
-    /// Who connects to `address`, and whom this node connects to, must know `secret`.
+    /// Requires peers to authenticate with `secret`, on the listener at `address` and on all outgoing connections.
     pub fn with_secret(self, address: String, secret: Secret) -> Self {
         Self { secret: Some((address, secret)), ..self }
     }
 }
 
-/// The beginning of a hash of this program's file: nodes of one version may have been built at different times.
+/// Returns a short hash of the executable, which distinguishes builds of the same version.
 pub fn build() -> Option<&'static str> {
     static BUILD: OnceLock<Option<String>> = OnceLock::new();
     let hash = || Some(format!("{:016x}", xxh3_64(&std::fs::read("/proc/self/exe").ok()?))[..8].to_owned());
@@ -164,7 +164,7 @@ impl Platform for RealPlatform {
 
     fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + 'static) -> tokio::task::AbortHandle {
         tracing::trace!(task = name, "spawn");
-        // Tokio's machinery is compiled anew for each type of task.
+        // Box the task so that tokio's spawn code is not monomorphized for every task type.
         let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
         tokio::task::spawn_local(task).abort_handle()
     }
@@ -174,7 +174,7 @@ impl Platform for RealPlatform {
             Ok(done) => done,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
-                // The process is ending.
+                // The task was cancelled because the runtime is shutting down.
                 Err(_) => std::future::pending().await,
             },
         }
@@ -199,7 +199,7 @@ impl Platform for RealPlatform {
     }
 }
 
-/// Time and the network without a node: what `warren ctl` asks with.
+/// The real clock and network for `warren ctl`, which runs without a node.
 pub struct RealAsker {
     origin: Instant,
     secret: Option<Secret>,
@@ -207,12 +207,12 @@ pub struct RealAsker {
 
 impl RealAsker {
     #[expect(clippy::disallowed_methods, reason = "the real clock")]
-    #[expect(clippy::new_without_default, reason = "no two are alike: each has its own beginning")]
+    #[expect(clippy::new_without_default, reason = "each instance has a different clock origin")]
     pub fn new() -> Self {
         Self { origin: Instant::now(), secret: None }
     }
 
-    /// Asks nodes that know `secret`.
+    /// Uses `secret` to authenticate connections to nodes.
     pub fn with_secret(self, secret: Secret) -> Self {
         Self { secret: Some(secret), ..self }
     }
@@ -247,7 +247,7 @@ async fn dial(address: &str, secret: Option<&Secret>) -> io::Result<RealStream> 
     })
 }
 
-/// Small frames leave at once, and a peer that is gone is noticed.
+/// Enables `TCP_NODELAY` for low latency, and keepalive and a user timeout to detect dead peers.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -261,17 +261,17 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
 /// A bound TCP port.
 pub struct RealListener {
     listener: TcpListener,
-    /// For TLS.
+    /// The server's TLS identity, if this port uses TLS.
     identity: Option<Identity>,
-    /// For other nodes.
+    /// The shared secret that peers must authenticate with, if this is the cluster port.
     secret: Option<Secret>,
 }
 
 impl RealListener {
-    /// The address it is bound to: of use after binding to port 0.
+    /// Returns the bound address, which is useful after binding to port 0.
     ///
     /// # Errors
-    /// What the system says.
+    /// Returns the operating system's error.
     pub fn local_address(&self) -> io::Result<std::net::SocketAddr> {
         self.listener.local_addr()
     }
@@ -299,7 +299,7 @@ mod tests {
     use super::*;
     use crate::platform::{Disk, File, OpenMode};
 
-    /// Runs `test` as a node would be run, on a platform with an empty folder.
+    /// Runs `test` in a `LocalSet`, on a platform with an empty data folder.
     fn on_platform<F: Future<Output = ()>>(test: impl FnOnce(RealPlatform) -> F) {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let platform = RealPlatform::new(NodeId(1), folder.path()).expect("the folder is free");

@@ -1,10 +1,10 @@
-//! Who consumes, how much more each may take, and whose turn it is.
+//! A queue's consumers, their prefetch credit and their round-robin order.
 //!
-//! Consumers with credit stand in a line; the first one is served and goes to the back. Who runs out of credit leaves
-//! the line, who gets some again joins it at the back. Whoever has a higher priority stands before all others. The line
-//! is part of the replicated state.
+//! Consumers with credit form a rotation: the first receives a message and moves to the back. A consumer leaves the
+//! rotation when it runs out of credit, and rejoins at the back when it regains credit. Consumers with a higher
+//! priority come first. The rotation is part of the replicated state.
 //!
-//! Where only a single consumer is to be active, that is the one that came first, credit or not.
+//! In single-active-consumer mode, the oldest consumer is active whether or not it has credit.
 
 use std::{
     cmp::Reverse,
@@ -22,13 +22,13 @@ use crate::session::Session;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Consumers {
     all: BTreeMap<ConsumerKey, Consumer>,
-    /// Those with credit, by priority and ticket: the first is next.
+    /// The consumers that have credit, ordered by priority and ticket. The first receives the next message.
     line: BTreeMap<(Reverse<i32>, u64), ConsumerKey>,
-    /// In the order in which they came.
+    /// All consumers, in the order in which they attached.
     arrivals: BTreeSet<(u64, ConsumerKey)>,
-    /// Only the first of them is served.
+    /// Whether only the oldest consumer receives messages.
     single_active: bool,
-    /// The highest ticket given out so far.
+    /// The last ticket issued. Tickets are increasing numbers that define the round-robin order.
     ticket_last: u64,
     hash: StateHash,
 }
@@ -36,20 +36,20 @@ pub(super) struct Consumers {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Consumer {
     pub(super) acks: Acks,
-    /// How many messages it may hold at once; `None` is unlimited.
+    /// The maximum number of unacked messages. `None` is unlimited.
     pub(super) prefetch: Option<u32>,
-    /// How many it holds.
+    /// The number of unacked messages.
     pub(super) held: u32,
-    /// Its place in the line among those of its priority, if it has credit.
+    /// The consumer's round-robin position among consumers of equal priority. `None` if it has no credit.
     pub(super) ticket: Option<u64>,
     pub(super) priority: i32,
-    /// The highest ticket given out before it came.
+    /// The last ticket issued before the consumer attached. Orders consumers by age.
     pub(super) joined: u64,
-    /// Nobody else may consume.
+    /// Whether the consumer excludes all other consumers from the queue.
     pub(super) exclusive: bool,
 }
 
-/// What a consumer asks for.
+/// The options with which a consumer attaches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Wishes {
     pub(super) prefetch: Option<u32>,
@@ -77,7 +77,7 @@ impl Consumers {
         self.hash.value().wrapping_add(hash::item(Kind::Counter, [1, self.ticket_last]))
     }
 
-    /// Nobody yet. With `single_active`, one is served at a time.
+    /// Creates an empty set. With `single_active`, only one consumer at a time receives messages.
     pub(super) fn serving(single_active: bool) -> Self {
         Self { single_active, ..Self::default() }
     }
@@ -86,7 +86,8 @@ impl Consumers {
         self.single_active = single_active;
     }
 
-    /// Whether somebody else than `key` consumes who wants to be alone, or `key` does although somebody is there.
+    /// Returns whether exclusivity prevents `key` from attaching: another consumer is exclusive, or `key` requests
+    /// exclusivity while other consumers exist.
     pub(super) fn excludes(&self, key: ConsumerKey, exclusive: bool) -> bool {
         let mut others = self.all.iter().filter(|(other, _)| **other != key);
         if exclusive {
@@ -96,7 +97,7 @@ impl Consumers {
         }
     }
 
-    /// Consumers as a snapshot has them.
+    /// Rebuilds the consumer set from snapshot data.
     pub(super) fn restored(all: BTreeMap<ConsumerKey, Consumer>, ticket_last: u64) -> Self {
         let arrivals = all.iter().map(|(&key, consumer)| (consumer.joined, key)).collect();
         let mut consumers = Self { ticket_last, arrivals, ..Self::default() };
@@ -110,8 +111,8 @@ impl Consumers {
         consumers
     }
 
-    /// Adds a consumer at the back of the line, unless it is there already, and gives its limit. `held` messages count
-    /// as its own from the start.
+    /// Adds a consumer at the back of the rotation, starting with `held` unacked messages. Returns its effective
+    /// prefetch limit, or `None` if it was already attached.
     pub(super) fn attach(
         &mut self,
         key: ConsumerKey,
@@ -134,24 +135,25 @@ impl Consumers {
         Some(prefetch)
     }
 
-    /// Whether it was there.
+    /// Removes a consumer and returns whether it existed.
     pub(super) fn remove(&mut self, key: ConsumerKey) -> bool {
         let Some(consumer) = self.all.remove(&key) else { return false };
         self.hash.remove(consumer_hash(key, &consumer));
         self.arrivals.remove(&(consumer.joined, key));
         if let Some(ticket) = consumer.ticket {
             let listed = self.line.remove(&(Reverse(consumer.priority), ticket));
-            assert_eq!(listed, Some(key), "a ticket names its holder");
+            assert_eq!(listed, Some(key), "a ticket maps to its consumer");
         }
         true
     }
 
-    /// Changes how many messages a consumer may hold, if it is there and acknowledges them; gives the new limit then.
+    /// Sets a consumer's prefetch limit and returns the new limit. Returns `None` if the consumer does not exist or
+    /// uses automatic acks.
     pub(super) fn limit(&mut self, key: ConsumerKey, prefetch: Option<u32>) -> Option<Option<u32>> {
         self.set_limit(key, prefetch.filter(|&prefetch| prefetch > 0))
     }
 
-    /// The same with nothing at all.
+    /// Pauses a consumer by giving it no credit. Returns the new limit like [`Self::limit`].
     pub(super) fn hold(&mut self, key: ConsumerKey) -> Option<Option<u32>> {
         self.set_limit(key, Some(0))
     }
@@ -167,7 +169,7 @@ impl Consumers {
         Some(prefetch)
     }
 
-    /// Removes all consumers of `channel`, and tells which.
+    /// Removes all consumers of `channel` and returns their keys.
     pub(super) fn remove_channel(&mut self, channel: ChannelKey) -> Vec<ConsumerKey> {
         let range = ConsumerKey { channel, consumer: 0 }..=ConsumerKey { channel, consumer: u64::MAX };
         let keys: Vec<ConsumerKey> = self.all.range(range).map(|(&key, _)| key).collect();
@@ -177,30 +179,30 @@ impl Consumers {
         keys
     }
 
-    /// Whether anyone could take a message now.
+    /// Returns whether any consumer can receive a message now.
     pub(super) fn any_credit(&self) -> bool {
         if self.single_active { self.active().is_some() } else { !self.line.is_empty() }
     }
 
-    /// The same, active or not: for a planted bug.
+    /// Returns whether any consumer has credit, ignoring single-active mode. Used only by a planted bug.
     pub(super) fn any_in_line(&self) -> bool {
         !self.line.is_empty()
     }
 
-    /// Whether the consumer is served only once those before it are gone.
+    /// Returns whether the consumer is on standby because another consumer is the single active one.
     pub(super) fn waits(&self, key: ConsumerKey) -> bool {
         self.single_active && self.all.contains_key(&key) && self.arrivals.first().is_some_and(|(_, it)| *it != key)
     }
 
-    /// The place in the line of the single active consumer, if it has credit.
+    /// Returns the position of the single active consumer in the rotation, if it has credit.
     fn active(&self) -> Option<(Reverse<i32>, u64)> {
         let (_, key) = self.arrivals.first()?;
         let consumer = &self.all[key];
         Some((Reverse(consumer.priority), consumer.ticket?))
     }
 
-    /// Serves whoever is next: it leaves the front of the line, for the back if it still has credit. With manual acks
-    /// the message counts as held by it. `last_first` is a planted bug.
+    /// Selects the next consumer, and moves it to the back of the rotation if it still has credit. With manual acks,
+    /// increments its unacked count. `last_first` enables a planted bug.
     pub(super) fn serve_next(&mut self, last_first: bool) -> Option<(ConsumerKey, Acks)> {
         let next = match self.active().filter(|_| self.single_active) {
             Some(place) => self.line.get_key_value(&place),
@@ -210,8 +212,8 @@ impl Consumers {
         let (&(_, ticket), &key) = next?;
         let acks = self.all[&key].acks;
         self.update(key, |consumer| {
-            assert_eq!(consumer.ticket, Some(ticket), "a ticket names its holder");
-            assert!(consumer.has_credit(), "only consumers with credit stand in the line");
+            assert_eq!(consumer.ticket, Some(ticket), "a ticket maps to its consumer");
+            assert!(consumer.has_credit(), "only consumers with credit are in the rotation");
             consumer.ticket = None;
             if acks == Acks::Manual {
                 consumer.held += 1;
@@ -220,23 +222,24 @@ impl Consumers {
         Some((key, acks))
     }
 
-    /// A message that the consumer held is settled or requeued. It may have been cancelled meanwhile.
+    /// Returns one credit to the consumer after a message is settled or requeued. Does nothing if the consumer has been
+    /// cancelled.
     pub(super) fn released(&mut self, key: ConsumerKey) {
         if self.all.contains_key(&key) {
             self.update(key, |consumer| {
-                consumer.held = consumer.held.checked_sub(1).expect("a consumer holds what it gives back");
+                consumer.held = consumer.held.checked_sub(1).expect("the consumer has an unacked message");
             });
         }
     }
 
-    /// The channels of `session` that have a consumer, in order, each once.
+    /// Returns the channel of each consumer of `session`, in order.
     pub(super) fn channels_of(&self, session: Session) -> impl Iterator<Item = ChannelKey> {
         let first = ConsumerKey { channel: ChannelKey { session, channel: 0 }, consumer: 0 };
         let last = ConsumerKey { channel: ChannelKey { session, channel: u64::MAX }, consumer: u64::MAX };
         self.all.range(first..=last).map(|(key, _)| key.channel)
     }
 
-    /// Changes a consumer, and gives it a place in the line if it now has credit and no place.
+    /// Applies `change` to a consumer, and adds it to the rotation if it has credit but no ticket.
     fn update(&mut self, key: ConsumerKey, change: impl FnOnce(&mut Consumer)) {
         let consumer = self.all.get_mut(&key).expect("only known consumers are changed");
         self.hash.remove(consumer_hash(key, consumer));
@@ -257,7 +260,8 @@ impl Consumers {
 fn consumer_hash(key: ConsumerKey, consumer: &Consumer) -> u64 {
     let [node, incarnation, channel] = hash::channel(key.channel);
     let kind = consumer.acks as u64 | u64::from(consumer.exclusive) << 1;
-    // 0 is "none" in both: tickets begin at 1, and no consumer that gets nothing has a prefetch of 0 here.
+    // `None` hashes as 0 for both fields. This is unambiguous: tickets start at 1, and a paused consumer's prefetch of
+    // 0 hashes as `u64::MAX`.
     let prefetch = consumer.prefetch.map_or(0, |prefetch| if prefetch == 0 { u64::MAX } else { prefetch.into() });
     let ticket = consumer.ticket.unwrap_or(0);
     let (held, priority) = (consumer.held.into(), u64::from(consumer.priority.cast_unsigned()));

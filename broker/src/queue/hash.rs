@@ -1,15 +1,15 @@
-//! The state hash: a wrapping sum of one hash for each thing in the state.
+//! The state hash: a wrapping sum of the hashes of all items in a queue's state.
 //!
-//! A sum can be maintained in O(1) for each change and does not depend on the order of changes, so equal states have
-//! equal hashes however they were reached (also through a snapshot), and a replica that differs in any one thing shows
-//! it. It guards against bugs, not against someone who constructs collisions.
+//! A sum can be updated in O(1) and does not depend on the order of changes. Equal states therefore have equal hashes
+//! however they were reached, including through a snapshot, and a difference in any item changes the hash. The hash
+//! detects bugs. It does not resist deliberate collisions.
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::{ChannelKey, Message, Terms};
 use crate::routing::Arguments;
 
-/// What kind of thing is hashed, so that no two kinds can cancel each other out.
+/// A type tag included in each item's hash, so that items of different types cannot cancel out.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Ready,
@@ -20,7 +20,7 @@ pub(super) enum Kind {
     Dead,
 }
 
-/// The sum so far.
+/// A wrapping sum of item hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StateHash(u64);
 
@@ -38,7 +38,7 @@ impl StateHash {
     }
 }
 
-/// The hash of one thing, given as numbers.
+/// Hashes one item of the state from its type and its numeric fields.
 pub(super) fn item<const N: usize>(kind: Kind, fields: [u64; N]) -> u64 {
     // At most ten fields are used; a fixed buffer keeps this free of allocation.
     let mut bytes = [0; 8 * 11];
@@ -50,12 +50,12 @@ pub(super) fn item<const N: usize>(kind: Kind, fields: [u64; N]) -> u64 {
     xxh3_64(&bytes[..8 * (N + 1)])
 }
 
-/// A channel as hash fields.
+/// Returns the fields of a channel key for hashing.
 pub(super) fn channel(key: ChannelKey) -> [u64; 3] {
     [key.session.node.0, key.session.incarnation, key.channel]
 }
 
-/// Everything that a client published, lengths included, so that no byte can move between fields unnoticed.
+/// Hashes all fields of a message. Each field is length-prefixed, so moving bytes between fields changes the hash.
 pub(super) fn message(message: &Message) -> u64 {
     let mut hasher = Xxh3Default::new();
     for part in [message.exchange.as_bytes(), message.routing_key.as_bytes(), &message.properties, &message.body] {
@@ -65,7 +65,7 @@ pub(super) fn message(message: &Message) -> u64 {
     hasher.digest()
 }
 
-/// A message by its hash, with what follows from it for the queue.
+/// Combines a message's hash with its expiry time and priority.
 pub(super) fn content(message: u64, terms: Terms) -> u64 {
     let mut bytes = [0; 17];
     bytes[..8].copy_from_slice(&message.to_le_bytes());
@@ -74,7 +74,7 @@ pub(super) fn content(message: u64, terms: Terms) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// The arguments that policies have given a queue.
+/// Hashes the queue arguments set by a policy change.
 pub(super) fn rules(arguments: &Arguments) -> u64 {
     xxh3_64(&postcard::to_stdvec(arguments).expect("maps, strings and integers always encode"))
 }

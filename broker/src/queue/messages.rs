@@ -1,4 +1,5 @@
-//! Where each message is: ready, held by a channel, or given up and on its way to another queue. Never two at once.
+//! A queue's messages. Each is in exactly one state: ready, held (unacked) by a channel, or waiting to be
+//! dead-lettered.
 
 use std::{
     cmp::Reverse,
@@ -16,48 +17,48 @@ use super::{
 };
 use crate::session::Session;
 
-/// Where a ready message stands: those of a higher priority first, then those that are due first where messages only
-/// wait for their time, and among equals the lowest number.
+/// The sort key of a ready message: highest priority first, then earliest due time (in delay queues only), then lowest
+/// message number.
 pub(super) type Place = (Reverse<u8>, u64, MessageNumber);
 
 /// Every message of the queue.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Messages {
     ready: BTreeMap<Place, Item>,
-    /// Messages stand in the order in which they are due. Nothing is in `runs` then.
+    /// Whether ready messages are ordered by due time. If so, `runs` is empty.
     by_time: bool,
-    /// Ready as well, by the place of the first one of each.
+    /// Runs of ready messages that are paged out to disk, keyed by the sort key of each run's first message.
     runs: BTreeMap<Place, Run>,
     /// How many messages are in `runs`.
     run_length: u64,
     held: BTreeMap<MessageNumber, Held>,
     /// The messages in `held` by their channel; no empty sets.
     by_channel: BTreeMap<ChannelKey, BTreeSet<MessageNumber>>,
-    /// Given up, and not yet known to have arrived where dead letters go.
+    /// Dead letters that are not yet known to have reached their target queues.
     dead: BTreeMap<MessageNumber, (Item, Reason)>,
     bytes: u64,
-    /// Those of `bytes` that are in memory.
+    /// The part of `bytes` that is in memory.
     bytes_here: u64,
-    /// What the ready messages among these weigh.
+    /// The bytes of memory used by ready messages, including per-message overhead.
     ready_here: u64,
     /// Bytes of the bodies of ready messages.
     ready_bytes: u64,
     hash: StateHash,
 }
 
-/// What the queue knows of a message, and the message.
+/// A message with the queue's metadata for it.
 #[derive(Clone, Debug)]
 pub(super) struct Item {
     pub(super) content: Content,
     pub(super) terms: Terms,
-    /// How often it was requeued.
+    /// The number of times the message was requeued.
     pub(super) count: u32,
-    /// How many of its deliveries failed.
+    /// The number of failed deliveries of the message.
     pub(super) failures: u32,
-    /// Bytes of its body, and of its properties.
+    /// The size of the message body in bytes.
     pub(super) body: u64,
     pub(super) properties: u32,
-    /// Of what was published.
+    /// The hash of the message as published.
     pub(super) hash: u64,
 }
 
@@ -68,11 +69,11 @@ pub(super) struct Held {
     pub(super) taker: Taker,
 }
 
-/// How a channel came to hold a message.
+/// Whether a channel received a message through a consumer or through `basic.get`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) enum Taker {
     Consumer(u64),
-    /// The operation of the channel's session that took it.
+    /// Fetched by the `basic.get` with this sequence number in the channel's session.
     Get {
         sequence: u64,
     },
@@ -85,7 +86,7 @@ impl Item {
         Self { content: Content::Here(message), terms, count, failures, body, properties, hash }
     }
 
-    /// A message on disk that was never handed out, whose `hash` is known.
+    /// Creates an item for a paged-out message that has never been delivered.
     pub(super) fn paged(spot: Spot, hash: u64, terms: Terms, body: u64, properties: u32) -> Self {
         Self { content: Content::Paged(spot), terms, count: 0, failures: 0, body, properties, hash }
     }
@@ -102,7 +103,7 @@ impl Item {
         }
     }
 
-    /// The message; or an empty one, and where the true one is.
+    /// Returns the message if it is in memory. Otherwise returns an empty message and the location on disk.
     pub(super) fn message(&self) -> (Message, Option<Spot>) {
         match &self.content {
             Content::Here(message) => (message.clone(), None),
@@ -110,7 +111,7 @@ impl Item {
         }
     }
 
-    /// The same, requeued once more.
+    /// Increments the requeue count, and also the failure count if `failed` is set.
     pub(super) fn requeued(self, failed: bool) -> Self {
         let failures = self.failures.saturating_add(failed.into());
         Self { count: self.count.saturating_add(1), failures, ..self }
@@ -133,12 +134,12 @@ impl Item {
         if matches!(self.content, Content::Here(_)) { self.bytes() } else { 0 }
     }
 
-    /// The same, with what holds it together.
+    /// Returns the message's size in memory including overhead, or 0 if it is paged out.
     fn weight_here(&self) -> u64 {
         if matches!(self.content, Content::Here(_)) { self.bytes() + MESSAGE_OVERHEAD_BYTES } else { 0 }
     }
 
-    /// Whether it was never handed out, and is in memory.
+    /// Returns whether the message is in memory and has never been delivered.
     fn is_fresh(&self) -> bool {
         self.count == 0 && self.failures == 0 && matches!(self.content, Content::Here(_))
     }
@@ -154,7 +155,7 @@ impl Messages {
         self.runs.values()
     }
 
-    /// Lets ready messages stand in the order in which they are due, or not.
+    /// Sets whether ready messages are ordered by due time, and re-sorts them if needed.
     pub(super) fn order_by_time(&mut self, by_time: bool) {
         if self.by_time != by_time {
             self.by_time = by_time;
@@ -163,7 +164,6 @@ impl Messages {
         }
     }
 
-    /// How many messages are ready.
     pub(super) fn ready_count(&self) -> u64 {
         self.ready.len() as u64 + self.run_length
     }
@@ -192,13 +192,13 @@ impl Messages {
         self.hash.value()
     }
 
-    /// The first ready message by strict priority, and whether it is in a run.
+    /// Returns the sort key of the first ready message by strict priority, and whether it is in a paged run.
     fn next(&self) -> Option<(Place, bool)> {
         let ready = self.ready.first_key_value().map(|(place, _)| (*place, false));
         ready.into_iter().chain(self.runs.first_key_value().map(|(place, _)| (*place, true))).min()
     }
 
-    /// The ready message to serve in this turn, and whether it is in a run.
+    /// Returns the sort key of the ready message that `turn` selects, and whether it is in a paged run.
     fn next_in(&self, turn: Turn) -> Option<(Place, bool)> {
         const NORMAL: Place = (Reverse(0), 0, MessageNumber(0));
         let first = self.next()?;
@@ -212,7 +212,7 @@ impl Messages {
         normal.filter(|normal| turn.serves_normal(head(normal.0), head(first.0))).or(Some(first))
     }
 
-    /// The ready message that is next in line.
+    /// Returns the number and attributes of the next message to deliver.
     pub(super) fn first(&self, turn: Turn) -> Option<(MessageNumber, Terms)> {
         let (place, paged) = self.next_in(turn)?;
         let terms = match paged {
@@ -237,7 +237,7 @@ impl Messages {
         self.hash.add(ready_hash(number, item));
     }
 
-    /// Adds messages that a snapshot has in a page.
+    /// Adds a run of paged-out messages restored from a snapshot.
     pub(super) fn add_run(&mut self, run: Run) {
         run.iter().for_each(|(number, item)| self.count_ready(number, &item));
         self.keep_run(run);
@@ -251,13 +251,13 @@ impl Messages {
         }
     }
 
-    /// Takes out the ready message that is next in line.
+    /// Removes and returns the next message to deliver.
     pub(super) fn take_ready(&mut self, turn: Turn) -> Option<(MessageNumber, Item)> {
         let (place, paged) = self.next_in(turn)?;
         self.take_at(place, paged)
     }
 
-    /// Takes out all ready messages, and tells `gone` their numbers in the order in which they stood.
+    /// Removes all ready messages and calls `on_removed` with each number, in queue order.
     pub(super) fn take_all_ready(&mut self, mut gone: impl FnMut(MessageNumber)) {
         while let Some((place, paged)) = self.next() {
             if !paged {
@@ -265,7 +265,7 @@ impl Messages {
                 gone(place.2);
                 continue;
             }
-            let mut run = self.runs.remove(&place).expect("it is next in line");
+            let mut run = self.runs.remove(&place).expect("the run is at the head of the queue");
             self.run_length -= run.len();
             let other = self.next().map(|(place, _)| place);
             while run.place().is_some_and(|place| other.is_none_or(|other| place < other))
@@ -294,7 +294,8 @@ impl Messages {
         Some((number, item))
     }
 
-    /// The same; or, which is a planted bug, one that was never put back, if there is one.
+    /// Removes and returns the next message to deliver. `new_first` enables a planted bug that prefers messages that
+    /// were never requeued.
     pub(super) fn take_next(&mut self, turn: Turn, new_first: bool) -> Option<(MessageNumber, Item)> {
         if !new_first {
             return self.take_ready(turn);
@@ -307,8 +308,8 @@ impl Messages {
         }
     }
 
-    /// Moves the last ready messages to pages of `page` bytes, as long as those in memory take more than `most` bytes
-    /// and a page.
+    /// Pages out ready messages from the back of the queue, in pages of `page` bytes, while they use more memory than
+    /// `max_bytes` plus one page.
     pub(super) fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
         let page = page * self.page_factor() as u64;
         let most = if self.is_backlog() { 0 } else { most };
@@ -322,7 +323,8 @@ impl Messages {
                 last.push((place, item));
             }
             if last.is_empty() {
-                // What was put back stands behind them: it waits for the next snapshot.
+                // The last ready message cannot join a run, for example because it was requeued. Leave paging to the
+                // next snapshot.
                 return;
             }
             self.write_runs(last.into_iter().rev(), Draft::of_about(weight as usize), write);
@@ -337,7 +339,7 @@ impl Messages {
         if self.runs.len() < PAGES_OF_A_LONG_QUEUE { 1 } else { LONG_QUEUE_FACTOR }
     }
 
-    /// Puts ready messages into pages that were in memory, first into `draft`. They come in the order of their places.
+    /// Writes in-memory ready messages to pages, starting with `builder`. `fresh` must be in queue order.
     fn write_runs(&mut self, fresh: impl IntoIterator<Item = (Place, Item)>, mut draft: Draft, write: Write<'_>) {
         let bytes_max = PAGE_BYTES * self.page_factor();
         for (place, item) in fresh {
@@ -352,7 +354,8 @@ impl Messages {
         draft.finish(write).into_iter().for_each(|run| self.keep_run(run));
     }
 
-    /// Moves all messages from memory to pages, if they take `least` bytes or more. The end of a backlog goes anyway.
+    /// Pages out all messages if they use at least `min_bytes` of memory. In a queue with a backlog, undelivered
+    /// messages are always paged out.
     pub(super) fn page_out(&mut self, least: u64, write: Write<'_>) {
         let all = self.bytes_here >= least;
         if !all && !self.is_backlog() {
@@ -405,7 +408,7 @@ impl Messages {
         assert!(old.is_none(), "message {} is held twice", number.0);
     }
 
-    /// Takes out a message that `channel` holds.
+    /// Removes and returns an unacked message, if `channel` holds it.
     pub(super) fn take_held(&mut self, number: MessageNumber, channel: ChannelKey) -> Option<Held> {
         let numbers = self.by_channel.get_mut(&channel)?;
         if !numbers.remove(&number) {
@@ -429,7 +432,7 @@ impl Messages {
         self.dead.insert(number, (item, reason));
     }
 
-    /// Takes out a message that was given up; whether it was there.
+    /// Removes a pending dead letter and returns whether it existed.
     pub(super) fn bury(&mut self, number: MessageNumber) -> bool {
         let Some((item, reason)) = self.dead.remove(&number) else { return false };
         self.bytes -= item.bytes();
@@ -438,7 +441,7 @@ impl Messages {
         true
     }
 
-    /// The same as if no message had ever been put back: a planted bug.
+    /// Resets the requeue and failure counts of all messages. Used only by a planted bug.
     pub(super) fn without_counts(self) -> Self {
         let forgotten = |item: Item| Item { count: 0, failures: 0, ..item };
         let mut messages = Self::default();
@@ -456,13 +459,13 @@ impl Messages {
         self.by_channel.get(&channel).into_iter().flatten().copied()
     }
 
-    /// How many messages `channel` holds that it came to hold by `taker`.
+    /// Returns the number of unacked messages that `channel` received through `taker`.
     pub(super) fn held_through(&self, channel: ChannelKey, taker: Taker) -> u32 {
         let count = self.held_by(channel).filter(|number| self.held[number].taker == taker).count();
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 
-    /// The channels of `session` that hold something.
+    /// Returns the channels of `session` that have unacked messages.
     pub(super) fn channels_of(&self, session: Session) -> impl Iterator<Item = ChannelKey> {
         let range = ChannelKey { session, channel: 0 }..=ChannelKey { session, channel: u64::MAX };
         self.by_channel.range(range).map(|(&channel, _)| channel)

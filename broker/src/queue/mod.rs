@@ -1,16 +1,15 @@
 //! The quorum queue as a pure state machine: `apply(command) -> effects`.
 //!
-//! It knows nothing of Raft, sockets, disks or clocks: each command says what time it is. Every replica applies the
-//! same commands in the same order and reaches the same state, effects included; each node acts on the effects that
-//! name its own session and ignores the rest. So a delivery or a confirm needs no message from the leader: it happens
-//! where the client is, when the entry is applied there, and a change of leader loses none.
+//! The queue does not depend on Raft, sockets, disks or clocks; each command carries a timestamp. Every replica applies
+//! the same commands in the same order and produces the same state and effects. Each node acts on the effects for its
+//! own session and ignores the rest. The client's node therefore sends a delivery or confirm when it applies the entry.
+//! This needs no extra message from the leader, so a leader change loses neither.
 //!
-//! What a queue holds and does not hand out for long goes to disk, in pages ([`QueueState::page_out`]). That changes
-//! nothing that replicas have to agree on: each does it when its own memory calls for it.
+//! Messages that stay in the queue for long are paged out to disk ([`QueueState::page_out`]). Paging is not replicated:
+//! each replica decides based on its own memory.
 //!
-//! Order: messages are numbered in log order. Ready messages are served by number, so a requeued message goes back
-//! to its original position, ahead of everything that was never delivered. (RabbitMQ's quorum queues put it at the
-//! back; its classic queues do as we do.)
+//! Messages are numbered in log order and delivered by number. A requeued message returns to its original position,
+//! ahead of all undelivered messages. RabbitMQ's classic queues do the same; its quorum queues requeue at the back.
 
 mod consumers;
 mod hash;
@@ -51,7 +50,7 @@ pub struct ConsumerKey {
     pub consumer: u64,
 }
 
-/// What a client published, as the queue keeps it.
+/// A published message, as stored in a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     pub exchange: String,
@@ -61,23 +60,23 @@ pub struct Message {
     pub body: Bytes,
 }
 
-/// What a message is to the queue beside its content.
+/// The expiry time and priority of a queued message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// In milliseconds of the queue's time.
+    /// The expiry time in milliseconds, on the clock of the queue's command timestamps.
     pub expires_at: Option<u64>,
-    /// Messages of a higher one are served first.
+    /// Messages with a higher priority are delivered first.
     pub priority: u8,
 }
 
-/// A message that the queue gave up, on its way to another one.
+/// A discarded message that is waiting to be forwarded to the dead-letter exchange.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetter {
     pub number: MessageNumber,
-    /// Empty if it is still on disk.
+    /// The message, or an empty placeholder if it is paged out.
     pub message: Message,
     pub reason: Reason,
-    /// Where it is then.
+    /// The message's location on disk, if it is paged out.
     pub paged: Option<Spot>,
 }
 
@@ -89,24 +88,26 @@ pub struct Command {
     pub operations: Vec<Operation>,
 }
 
-/// What a node asks of a queue on behalf of its clients. `channel` and `consumer` belong to the command's session.
+/// A request from a node to a queue on behalf of its clients. `channel` and `consumer` ids belong to the command's
+/// session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// What sessions began with in format 1, where a node that restarted counted as a delivery that failed.
+    /// The format 1 version of [`Operation::Begin`]. It counts messages requeued by a node restart as failed
+    /// deliveries.
     Start,
     Publish {
         channel: u64,
         message: Message,
     },
-    /// Adds a consumer; one that is there already stays as it is. `prefetch` of `None` (and of 0, as in AMQP's
-    /// `basic.qos`) is unlimited, and so is a consumer without acks.
+    /// Adds a consumer, or does nothing if it exists. Prefetch is unlimited if `prefetch` is `None` or 0 (as in
+    /// `basic.qos`), or if acks are automatic.
     Attach {
         channel: u64,
         consumer: u64,
         prefetch: Option<u32>,
         acks: Acks,
     },
-    /// Removes a consumer; what it holds stays with its channel until settled.
+    /// Removes a consumer. Its unacked messages stay with the channel until they are settled.
     Cancel {
         channel: u64,
         consumer: u64,
@@ -122,7 +123,7 @@ pub enum Operation {
         messages: Vec<MessageNumber>,
         settle: Settle,
     },
-    /// The channel is gone: its consumers are removed, what it held is requeued.
+    /// Removes the channel's consumers and requeues its unacked messages.
     CloseChannel {
         channel: u64,
     },
@@ -130,23 +131,23 @@ pub enum Operation {
     Purge {
         channel: u64,
     },
-    /// Asks for the counts (`queue.declare` reports them).
+    /// Returns the message and consumer counts, which `queue.declare` reports.
     Count {
         channel: u64,
     },
-    /// What format 1 said for [`Operation::GiveUp`]; there it counted as a delivery that failed.
+    /// The format 1 version of [`Operation::GiveUp`]. It counts the requeued messages as failed deliveries.
     NodeLost {
         lost: Session,
     },
-    /// The session's first operation: whatever an earlier incarnation of the node held goes back to the queue.
+    /// The first operation of a session. Requeues the unacked messages of the node's previous incarnation.
     Begin,
-    /// A node found that `lost` has been silent for too long: all its channels count as gone. Its session may go on
-    /// publishing if it comes back.
+    /// Closes all channels of the session `lost`, whose node has been unreachable for too long. The session can still
+    /// publish if the node returns.
     GiveUp {
         lost: Session,
     },
-    /// As [`Operation::Attach`], for a consumer that is served before those of a lower priority as long as it has
-    /// credit. Those have 0.
+    /// Like [`Operation::Attach`], with a consumer priority (the default is 0). While the consumer has credit, it is
+    /// served before consumers with a lower priority.
     AttachFirst {
         channel: u64,
         consumer: u64,
@@ -154,21 +155,21 @@ pub enum Operation {
         acks: Acks,
         priority: i32,
     },
-    /// Ends the queue if, at this point of its log, it holds nothing (asked by `if_empty`) and nobody consumes
-    /// (`if_unused`). From then on it takes and hands out nothing: what was not refused before is not lost by it.
+    /// Deletes the queue if the `if_empty` and `if_unused` conditions hold at this position in the log. Afterwards the
+    /// queue accepts and delivers nothing, so a concurrent publish is refused instead of being lost.
     Delete {
         channel: u64,
         if_empty: bool,
         if_unused: bool,
     },
-    /// As [`Operation::Publish`], for a message that says how long it lives, in milliseconds, or how urgent it is.
+    /// Like [`Operation::Publish`], with a per-message TTL in milliseconds and a priority.
     PublishOn {
         channel: u64,
         message: Message,
         ttl: Option<u64>,
         priority: u8,
     },
-    /// As [`Operation::AttachFirst`], for a consumer that wants to be the only one.
+    /// Like [`Operation::AttachFirst`], for an exclusive consumer.
     AttachAlone {
         channel: u64,
         consumer: u64,
@@ -176,30 +177,30 @@ pub enum Operation {
         acks: Acks,
         priority: i32,
     },
-    /// From now on the consumer may hold so many messages; `None` is unlimited.
+    /// Sets the consumer's prefetch limit. `None` is unlimited.
     Limit {
         channel: u64,
         consumer: u64,
         prefetch: Option<u32>,
     },
-    /// Time has passed: what is due happens now.
+    /// Advances the queue's clock, which expires any overdue messages and an unused queue.
     Tick,
-    /// These dead letters have arrived where they were sent.
+    /// Removes these dead letters, which have reached their target queues.
     Bury {
         messages: Vec<MessageNumber>,
     },
-    /// Policies have changed: from now on the queue goes by these arguments.
+    /// Replaces the queue's effective arguments after a policy change.
     Rule {
         arguments: Arguments,
     },
-    /// The consumer gets nothing more, whatever it settles, until its next [`Operation::Limit`].
+    /// Pauses deliveries to the consumer until its next [`Operation::Limit`], even if it settles messages.
     Hold {
         channel: u64,
         consumer: u64,
     },
 }
 
-/// Whether the taker of a message acknowledges it.
+/// The acknowledgement mode of a consumer or a `basic.get`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Acks {
     /// `no-ack = false`: held until settled.
@@ -213,11 +214,11 @@ pub enum Settle {
     Ack,
     /// Reject without requeue: the message is dropped.
     Drop,
-    /// Back to its original position, as a delivery that failed (`basic.reject`): `redelivered` from now on.
+    /// Requeue at the original position, mark as `redelivered`, and count a failed delivery (`basic.reject`).
     Requeue,
-    /// The same, and not counted as failed (`basic.nack`).
+    /// Like [`Settle::Requeue`], but without counting a failed delivery (`basic.nack`).
     Release,
-    /// Back to its original position as if it had never been handed out: its client has not seen it.
+    /// Requeue at the original position without counting a delivery, because the message was never sent to the client.
     Unseen,
 }
 
@@ -225,22 +226,24 @@ pub enum Settle {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     pub number: MessageNumber,
-    /// Empty if it is still on disk: channels hear of it once it has been read.
+    /// The message, or an empty placeholder while it is paged out. Channels receive the delivery only after the message
+    /// has been read from disk.
     pub message: Message,
     pub redelivered: bool,
     /// How often the message was requeued before this delivery, for whatever reason.
     pub delivery_count: u32,
-    /// How many deliveries before this one failed: the client rejected the message, or its channel ended under it.
+    /// The number of earlier deliveries that failed because the client rejected the message or its channel closed.
     pub failures: u32,
     /// Where the message is on this node's disk, until it has been read.
     #[serde(skip)]
     pub paged: Option<Spot>,
 }
 
-/// What applying a command asks of the world. The same on every replica; each node picks its own.
+/// An output of applying a command. All replicas produce the same effects, and each node acts on the effects for its
+/// own session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Operation `sequence` of `session` has been applied, with this result. `channel` is 0 where it has none.
+    /// The result of operation `sequence` of `session`. `channel` is 0 if the operation has no channel.
     Outcome {
         session: Session,
         sequence: u64,
@@ -251,7 +254,7 @@ pub enum Effect {
         to: ConsumerKey,
         delivery: Delivery,
     },
-    /// The channel lost its consumers and all that it held (its node was given up as lost).
+    /// The channel's consumers were removed and its unacked messages requeued, because its node was declared lost.
     Revoked {
         channel: ChannelKey,
     },
@@ -264,17 +267,17 @@ pub enum Effect {
     Detached {
         consumer: ConsumerKey,
     },
-    /// For observers: the message now belongs to `by`, through this consumer of it or a get. Without acks it is
-    /// settled right after.
+    /// For observers: the message was assigned to channel `by`, for `consumer` or for a `basic.get`. In no-ack mode it
+    /// is settled immediately.
     Assigned {
         message: MessageNumber,
         by: ChannelKey,
         consumer: Option<u64>,
-        /// How often it was requeued before.
+        /// The number of times the message was requeued before.
         count: u32,
     },
-    /// For observers: the queue itself gives the message up, and hands it to nobody any more. Where dead letters go
-    /// somewhere, it is settled once it has arrived there.
+    /// For observers: the queue discarded the message and will not deliver it again. With a dead-letter exchange, the
+    /// message is settled once it has been forwarded.
     GivenUp {
         message: MessageNumber,
         reason: Reason,
@@ -284,11 +287,11 @@ pub enum Effect {
         message: MessageNumber,
         priority: u8,
     },
-    /// For observers: the message is gone for good.
+    /// For observers: the message was permanently removed.
     Settled {
         message: MessageNumber,
     },
-    /// The same of all messages with these numbers.
+    /// For observers: all messages in this range were permanently removed.
     SettledAll {
         numbers: std::ops::RangeInclusive<u64>,
     },
@@ -296,12 +299,13 @@ pub enum Effect {
     Requeued {
         message: MessageNumber,
     },
-    /// For observers: the consumer may hold so many messages from now on.
+    /// For observers: the consumer's prefetch limit changed.
     Limited {
         consumer: ConsumerKey,
         prefetch: Option<u32>,
     },
-    /// For observers: the message that is ready again next was never sent to its client, and no delivery counts.
+    /// For observers: the message is about to be requeued without having been sent to the client. No delivery is
+    /// counted.
     Unseen {
         message: MessageNumber,
         by: ChannelKey,
@@ -325,15 +329,15 @@ pub enum Outcome {
     Purged {
         count: u64,
     },
-    /// The queue has ended, with so many messages ready.
+    /// The queue was deleted. `ready` is the number of ready messages that it had.
     Deleted {
         ready: u64,
     },
-    /// Not deleted: it is not empty.
+    /// The `if_empty` delete was refused because the queue has messages.
     NotEmpty,
-    /// Not deleted, or not attached: somebody consumes from it.
+    /// The delete or attach was refused because of an existing consumer.
     InUse,
-    /// Nothing was done: the queue has ended.
+    /// The operation was ignored because the queue has been deleted.
     Ended,
     /// The operation was applied, but its result was in a part of the log this node never saw (it received a
     /// snapshot instead).

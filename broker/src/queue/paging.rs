@@ -1,7 +1,8 @@
-//! Messages whose contents are on disk: what stays in memory of them, and how they get there.
+//! Pages message contents out to disk.
 //!
-//! Two ways, for what waits in line and was never handed out, which may be millions of messages, and for all others. Of
-//! the former 28 bytes stay in memory, as the index of their page; the latter only leave their contents.
+//! Ready messages that were never delivered can number in the millions. They are stored in runs, and only a 28-byte
+//! index entry per message stays in memory. All other messages keep their full metadata in memory and page out only
+//! their contents.
 
 use std::cmp::Reverse;
 
@@ -13,34 +14,34 @@ use super::{
 };
 use crate::storage::Page;
 
-/// A page takes no further message once it has this many bytes.
+/// The size in bytes at which a page is full.
 pub const PAGE_BYTES: usize = 256 << 10;
 
-/// A queue that has so many pages goes on with larger ones: each snapshot names all of them, and each start reads their
-/// indexes.
+/// The page count at which a queue switches to larger pages. This limits overhead, because every snapshot lists all
+/// pages and every start reads their indexes.
 pub(super) const PAGES_OF_A_LONG_QUEUE: usize = 512;
-/// So many times as large.
+/// The factor by which the page size grows for a long queue.
 pub(super) const LONG_QUEUE_FACTOR: usize = 2;
 
-/// A queue that has so many pages keeps no ready message in memory that it could put into a full one. Its consumers
-/// read from disk anyway, and every snapshot would write these messages again, while publishers wait.
+/// The page count at which a queue starts paging out every full page of ready messages. Its consumers read from disk
+/// anyway, and messages kept in memory would be rewritten by every snapshot, which delays publishers.
 pub(super) const PAGES_OF_A_BACKLOG: usize = 8;
 
-/// About what a message takes in memory beside its contents. It counts when pages are filled, or small messages would
-/// gather by the hundred thousand, and hold everybody up when they are written.
+/// The approximate memory overhead per message. It counts towards filling a page. Otherwise hundreds of thousands of
+/// small messages would accumulate and stall the node when they are written.
 pub(super) const MESSAGE_OVERHEAD_BYTES: u64 = 256;
 
-/// Writes a page with its index.
+/// A callback that writes a page, given its contents and its index.
 pub type Write<'a> = &'a mut dyn FnMut(Bytes, Bytes) -> Page;
 
-/// What a client published.
+/// A message's contents, either in memory or paged out to disk.
 #[derive(Clone, Debug)]
 pub(super) enum Content {
     Here(Message),
     Paged(Spot),
 }
 
-/// Where a message is within a page.
+/// The location of a paged-out message: a page and a byte range in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spot {
     pub(super) page: Page,
@@ -49,7 +50,7 @@ pub struct Spot {
 }
 
 impl Spot {
-    /// The page that it is in.
+    /// Returns the page that contains the message.
     pub fn page(&self) -> &Page {
         &self.page
     }
@@ -59,26 +60,26 @@ impl Spot {
         (self.end - self.start) as usize
     }
 
-    /// The message, out of the contents of its page.
+    /// Decodes the message from the `contents` of its page.
     ///
     /// # Panics
-    /// If these are another page's: their checksum was right.
+    /// Panics if `contents` belongs to another page. The page checksum has already ruled out corruption.
     pub fn message(&self, contents: &[u8]) -> Message {
         let bytes = &contents[self.start as usize..self.end as usize];
         postcard::from_bytes(bytes).expect("a page holds what was written to it")
     }
 }
 
-/// Messages that wait in line, in order, all in one page. None was handed out before.
+/// A sequence of ready, never delivered messages stored in one page, in queue order.
 #[derive(Clone, Debug)]
 pub(super) struct Run {
     pub(super) page: Page,
     pub(super) base: Base,
-    /// The position of the first one that is still here.
+    /// The position in the page of the first message that is still queued.
     pub(super) next: u32,
 }
 
-/// Where the numbers in an index begin.
+/// The base values that the entries of a page index are relative to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(super) struct Base {
     number: u64,
@@ -86,12 +87,13 @@ pub(super) struct Base {
     priority: u8,
 }
 
-/// One message in the index of its page, as seven numbers of four bytes.
+/// The 28-byte entry for one message in a page index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Slot {
     hash: u64,
     number: u32,
-    /// One more than the milliseconds since [`Base::expires_at`]; 0 if it does not expire.
+    /// The expiry time in milliseconds after [`IndexBase::expires_at`], plus 1. Zero means that the message does not
+    /// expire.
     expires: u32,
     end: u32,
     body: u32,
@@ -142,22 +144,22 @@ impl Run {
         Terms { expires_at, priority: self.base.priority }
     }
 
-    /// Those of the message that is next in line.
+    /// Returns the expiry time and priority of the first remaining message.
     pub(super) fn first_terms(&self) -> Option<Terms> {
         Slot::read(self.page.index(), self.next).map(|slot| self.terms(slot))
     }
 
-    /// The message that is next in line.
+    /// Returns the first remaining message.
     pub(super) fn first(&self) -> Option<(MessageNumber, Item)> {
         self.at(self.next)
     }
 
-    /// All that are left, in order.
+    /// Iterates over the remaining messages in order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (MessageNumber, Item)> {
         (self.next..).map_while(|position| self.at(position))
     }
 
-    /// Where the next one stands in the queue; `None` if there is none left.
+    /// Returns the sort key of the first remaining message, or `None` if the run is empty.
     pub(super) fn place(&self) -> Option<Place> {
         let slot = Slot::read(self.page.index(), self.next)?;
         Some((Reverse(self.base.priority), 0, MessageNumber(self.base.number + u64::from(slot.number))))
@@ -173,12 +175,13 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    /// A page with room for about `bytes`, so that it is not copied while it grows.
+    /// Preallocates `bytes` for the page contents, to avoid reallocation.
     pub(super) fn of_about(bytes: usize) -> Self {
         Self { contents: Vec::with_capacity(bytes), ..Self::default() }
     }
 
-    /// Adds a message behind those before it, if the page has fewer than `bytes_max` and the index words for it.
+    /// Appends a message and its index entry. Returns `false` if the page has reached `bytes_max`, or if the index
+    /// cannot represent the message's number, expiry time or priority.
     pub(super) fn add(&mut self, number: MessageNumber, item: &Item, bytes_max: usize) -> bool {
         let Content::Here(message) = &item.content else { return false };
         let Terms { expires_at, priority } = item.terms;
@@ -203,7 +206,7 @@ impl Draft {
         true
     }
 
-    /// Adds a message's contents alone; where they end.
+    /// Appends a message without an index entry and returns its end offset.
     pub(super) fn write(&mut self, message: &Message) -> u32 {
         let contents = std::mem::take(&mut self.contents);
         self.contents = postcard::to_io(message, contents).expect("strings and bytes always encode");
@@ -214,15 +217,15 @@ impl Draft {
         self.contents.len() >= PAGE_BYTES
     }
 
-    /// The messages that were added, if there are any.
+    /// Writes the page and returns its run, or `None` if no message was added.
     pub(super) fn finish(self, write: Write<'_>) -> Option<Run> {
         let base = self.base?;
-        // It stays in memory, and so would its spare capacity.
+        // Drop the spare capacity, because the index stays in memory.
         let index = self.index.into_boxed_slice();
         Some(Run { page: write(self.contents.into(), index.into()), base, next: 0 })
     }
 
-    /// The page of what was written.
+    /// Writes the contents as a page without an index.
     pub(super) fn page(self, write: Write<'_>) -> Page {
         write(self.contents.into(), Bytes::new())
     }

@@ -1,4 +1,4 @@
-//! What a session missed while a snapshot took the place of a part of the log.
+//! Reconstructs the effects that a session missed when its replica skipped log entries by installing a snapshot.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,15 @@ use super::{
 use crate::session::Session;
 
 impl QueueState {
-    /// What `session` missed when a snapshot replaced this replica's state, which had applied its operations up to
-    /// `applied_before`: an outcome for each operation since, and a delivery for all that its consumers hold (also
-    /// what it was given before; it knows which). A get that found a message, and still holds it, has its message as
-    /// outcome; other results are [`Outcome::Missed`], and their `channel` is 0 because it is not known any more.
+    /// Returns the effects that `session` missed when a snapshot replaced this replica's state.
     ///
-    /// Whether its channels were revoked meanwhile is not in here: consumers that [`QueueState::has_consumer`] denies
-    /// although their attach was applied are gone.
+    /// There is an outcome for each operation after `applied_before`, and a delivery for each unacked message of the
+    /// session's consumers. The caller filters out deliveries that it already has. A `basic.get` whose message is still
+    /// unacked yields that message. Other outcomes are [`Outcome::Missed`], with `channel` 0 because the channel is no
+    /// longer known.
+    ///
+    /// Revocations are not included. A consumer has been removed if its attach was applied but
+    /// [`QueueState::has_consumer`] returns `false`.
     pub fn reconcile(&self, session: Session, applied_before: u64) -> Vec<Effect> {
         let Some(applied) = self.sessions.applied(session) else { return Vec::new() };
         let mut effects = Vec::new();
@@ -36,7 +38,7 @@ impl QueueState {
                     let delivery = Some(held.item.delivery(*number));
                     (held.channel.channel, Outcome::Got { delivery, ready: self.ready_count() })
                 }
-                // Whether it came before the queue's end is not known: who published must not count on it.
+                // The operation may have been applied after the queue was deleted, so a publish must not be confirmed.
                 None => (0, if self.ended { Outcome::Ended } else { Outcome::Missed }),
             };
             effects.push(Effect::Outcome { session, sequence, channel, outcome });

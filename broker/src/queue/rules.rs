@@ -1,73 +1,74 @@
-//! What a queue was declared to do by itself: with messages that are too old, too many or refused too often, and with
-//! consumers that want to be alone.
+//! Queue settings derived from arguments: TTLs, length and delivery limits, priorities, dead-lettering and single
+//! active consumer.
 
 use crate::routing::{Arguments, QueueSpec, SINGLE_ACTIVE, Value};
 
-/// The arguments of a declaration as the queue follows them, with what policies say. Replicas agree on those that it
-/// begins with, and later ones come through its log.
+/// A queue's effective settings, from its declared arguments and policies. All replicas start with the same settings,
+/// and changes go through the queue's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// The queue has no replicas, and promises little about what its consumers hold.
+    /// The queue is not replicated, and gives weaker guarantees for unacked messages.
     pub transient: bool,
-    /// The queue ends after its last consumer.
+    /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
-    /// The queue ends after so many milliseconds without use.
+    /// The queue is deleted after being unused for this many milliseconds.
     pub expires: Option<u64>,
-    /// Messages live no longer than so many milliseconds.
+    /// The message TTL in milliseconds.
     pub ttl: Option<u64>,
-    /// How many messages may be ready, and how many bytes their bodies may have.
+    /// The maximum number of ready messages. `bytes_max` limits the total size of their bodies.
     pub length_max: Option<u64>,
     pub bytes_max: Option<u64>,
     pub overflow: Overflow,
-    /// A message that was returned more often is given up.
+    /// A message that is requeued more than this many times is dropped or dead-lettered.
     pub delivery_limit: Option<u32>,
     /// The highest priority that messages can have here.
     pub priority_max: u8,
-    /// Only the first consumer is served, as long as it is there.
+    /// Only the oldest consumer receives messages.
     pub single_active: bool,
     pub dead_letters: Option<DeadLetters>,
 }
 
-/// What happens to a message that is one too many.
+/// The behaviour of a queue when a publish would exceed its length limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Overflow {
-    /// The oldest one goes.
+    /// Discard the oldest message.
     #[default]
     DropHead,
-    /// The new one is refused.
+    /// Reject the new message.
     Reject,
-    /// The new one is refused, and goes where dead letters go.
+    /// Reject the new message and dead-letter it.
     RejectToDeadLetters,
 }
 
-/// Where messages go that the queue gives up.
+/// A queue's dead-letter target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetters {
     pub exchange: String,
-    /// Instead of the keys that the message came with.
+    /// If set, replaces the message's original routing keys.
     pub routing_key: Option<String>,
-    /// Nothing has happened to the messages: they were to wait here until they are due.
+    /// The queue belongs to a delayed exchange, so expired messages are due for routing and are not real dead letters.
     pub waited: bool,
 }
 
 impl Rules {
-    /// The same queue under other arguments.
+    /// Returns the rules for new `arguments`, keeping the `transient` and `auto_delete` flags.
     pub(crate) fn with(&self, arguments: &Arguments) -> Self {
         let spec = QueueSpec { auto_delete: self.auto_delete, arguments: arguments.clone(), ..QueueSpec::default() };
         Self { transient: self.transient, ..Self::from(&spec) }
     }
 
-    /// Whether messages only wait here for their time. No policy changes anything about that.
+    /// Returns whether the queue holds the messages of a delayed exchange until they are due. Policies cannot change
+    /// this.
     pub(crate) fn waits(&self) -> bool {
         self.dead_letters.as_ref().is_some_and(|to| to.waited)
     }
 
-    /// Whether the queue may refuse a message.
+    /// Returns whether the queue rejects publishes when it is full.
     pub(crate) fn refuse(&self) -> bool {
         self.overflow != Overflow::DropHead && (self.length_max.is_some() || self.bytes_max.is_some())
     }
 
-    /// Whether the queue may end without anybody asking for it.
+    /// Returns whether the queue can delete itself, through auto-delete or `x-expires`.
     pub(crate) fn end_queue(&self) -> bool {
         self.auto_delete || self.expires.is_some()
     }

@@ -1,4 +1,4 @@
-//! The state as bytes, and back.
+//! Encodes and decodes queue snapshots.
 
 mod earlier;
 
@@ -21,7 +21,7 @@ use crate::{
     storage::{Page, PagePlace, begin_naming, named_in},
 };
 
-/// Why a snapshot cannot be the state of a queue.
+/// An error while restoring a queue from a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("the snapshot cannot be decoded: {0}")]
@@ -34,7 +34,7 @@ pub enum RestoreError {
     PageMissing,
 }
 
-/// Everything that the rest of the state can be derived from, where all messages are in memory.
+/// The serialized state of a queue, without derived data and paged runs.
 #[derive(Serialize, Deserialize)]
 struct Saved<M = SavedMessage> {
     sessions: Sessions,
@@ -59,7 +59,7 @@ struct SavedMessage {
     terms: Terms,
 }
 
-/// A message that may be in one of the pages that the snapshot names.
+/// A serialized message whose contents are either inline or in a page that the snapshot refers to.
 #[derive(Serialize, Deserialize)]
 struct SavedAnywhere {
     number: MessageNumber,
@@ -82,10 +82,10 @@ struct SavedRun {
     next: u32,
 }
 
-/// What snapshots are as long as no policy has changed the queue's rules. Behind those of format 4 they follow.
+/// The snapshot format used while no policy has changed the queue's arguments. Format 4 appends the changed arguments.
 const WITHOUT_RULES: u8 = 3;
 
-/// The pages that a snapshot names, in the order in which it counts them.
+/// The list of pages that a snapshot refers to. Messages identify a page by its position in this list.
 #[derive(Default)]
 struct Names {
     places: Vec<PagePlace>,
@@ -103,7 +103,7 @@ impl Names {
 }
 
 impl QueueState {
-    /// The whole state. Equal states give equal bytes, if they have nothing on disk.
+    /// Serializes the whole state. Equal states produce equal bytes if no messages are paged out.
     pub fn snapshot(&self) -> Bytes {
         let mut names = Names::default();
         let here = |number: MessageNumber, item: &Item| {
@@ -127,7 +127,7 @@ impl QueueState {
         bytes.expect("the state always encodes: it holds no unsized sequence").into()
     }
 
-    /// The state, if `message` knows how to save each of its messages.
+    /// Builds the serializable state, converting each message with `message`. Returns `None` if any conversion does.
     fn save<M>(&self, mut message: impl FnMut(MessageNumber, &Item) -> Option<M>) -> Option<Saved<M>> {
         let messages = &self.messages;
         let ready =
@@ -153,18 +153,18 @@ impl QueueState {
         })
     }
 
-    /// The state that [`QueueState::snapshot`] was taken of, with the same hash.
+    /// Restores the state saved by [`QueueState::snapshot`]. The state hash is preserved.
     ///
     /// # Errors
-    /// When `snapshot` is not one, or names pages.
+    /// Fails if `snapshot` is invalid or refers to pages.
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         Self::restore_with(snapshot, |_| None)
     }
 
-    /// The same, where `recall` finds the pages that the snapshot names.
+    /// Restores the state from a snapshot, using `find_page` to look up the pages that it refers to.
     ///
     /// # Errors
-    /// When `snapshot` is not one, or a page is not found.
+    /// Fails if `snapshot` is invalid or a page is missing.
     pub fn restore_with(snapshot: &[u8], recall: impl Fn(&PagePlace) -> Option<Page>) -> Result<Self, RestoreError> {
         match format::version(snapshot) {
             (1, bytes) => Saved::from(Saved2::from(postcard::from_bytes::<Saved1>(bytes)?)).state(),
@@ -272,7 +272,7 @@ impl<M> Saved<M> {
             check(number)?;
             messages.add_dead(number, item, reason);
         }
-        // The checksums of the pages vouch for what is in them.
+        // Paged runs are not validated here, because the page checksums protect them.
         runs.into_iter().for_each(|run| messages.add_run(run));
         let mut tickets = BTreeSet::new();
         for (key, consumer) in &self.consumers {

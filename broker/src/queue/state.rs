@@ -18,13 +18,15 @@ use crate::{
     session::{Admission, Session, Sessions},
 };
 
-/// A purge tells of so many messages in a row one by one, at most.
+/// A purge emits one `Settled` effect per message for up to this many consecutive messages. A longer range becomes one
+/// `SettledAll`.
 const SETTLED_ONE_BY_ONE: u64 = 64;
 
-/// What a publish that is served at once comes to, and an ack that lets the next message go.
+/// A capacity hint: the number of effects of a publish that is delivered immediately, or of an ack that triggers the
+/// next delivery.
 const EFFECTS_OF_AN_OPERATION: usize = 4;
 
-/// A queue: its messages, its consumers, and how far it has got with each session.
+/// The state of a queue: its messages, its consumers, and the last applied operation of each session.
 #[derive(Clone, Debug, Default)]
 pub struct QueueState {
     pub(super) sessions: Sessions,
@@ -33,17 +35,18 @@ pub struct QueueState {
     pub(super) messages: Messages,
     pub(super) consumers: Consumers,
     pub(super) rules: Rules,
-    /// The arguments behind `rules`, once they are others than the queue began with.
+    /// The arguments that `rules` is derived from, if a policy has changed them since the queue was created.
     pub(super) ruled: Option<Arguments>,
     /// The queue has a normal and a high priority. This comes from the declaration, and is not in snapshots.
     pub(super) two_priorities: bool,
-    /// It was deleted, and the metadata is about to follow.
+    /// The queue has been deleted. Its removal from the metadata follows.
     pub(super) ended: bool,
-    /// When it was last used, in its own time. Kept only where that ends the queue some day.
+    /// The time of the queue's last use, in milliseconds. Maintained only for queues with `x-expires`.
     pub(super) used_at: u64,
-    /// The time of the command being applied, in milliseconds. No part of the state, as every command says it anew.
+    /// The timestamp of the command being applied, in milliseconds. Not part of the replicated state, because every
+    /// command carries it.
     pub(super) now: u64,
-    /// A bug that is planted for the command being applied. No part of the state.
+    /// The planted bug that is enabled for the command being applied. Not part of the replicated state.
     pub(super) planted: Option<Sabotage>,
 }
 
@@ -55,7 +58,7 @@ impl QueueState {
         Self { rules, ..state }
     }
 
-    /// The same queue as `self`, in the state that a snapshot brought.
+    /// Replaces the state with `state` from a snapshot, keeping the declared settings that snapshots do not store.
     pub(crate) fn replace(&mut self, state: Self) {
         let first = std::mem::take(&mut self.rules);
         let rules = state.ruled.as_ref().map_or_else(|| first.clone(), |arguments| first.with(arguments));
@@ -64,24 +67,24 @@ impl QueueState {
         self.messages.order_by_time(self.rules.waits());
     }
 
-    /// From now on all consumers are served, whatever was declared: a planted bug.
+    /// Disables single-active-consumer mode. Used only by a planted bug.
     pub(crate) fn forget_single_active(&mut self) {
         self.consumers.serves_single(false);
     }
 
-    /// As if neither a declaration nor a policy had set a limit.
+    /// Clears the queue's limits and dead-letter settings. Used only by a planted bug.
     pub(crate) fn forget_rules(&mut self) {
         let Rules { auto_delete, priority_max, single_active, .. } = self.rules;
         self.rules = Rules { auto_delete, priority_max, single_active, ..Rules::default() };
     }
 
-    /// Applies one log entry: those of its operations that are next in its session, each followed by whatever can be
-    /// dispatched after it. Effects are in the order in which they happened.
+    /// Applies the operations of one log entry that are next in their session's sequence, dispatching messages after
+    /// each. Returns the effects in order.
     pub fn apply(&mut self, command: &Command) -> Vec<Effect> {
         self.apply_at(None, self.planted, command.clone())
     }
 
-    /// The same at `now`, in milliseconds, if that is known; with a bug planted.
+    /// Like [`Self::apply`], with an optional timestamp `now` in milliseconds and an optional planted bug.
     pub(crate) fn apply_at(&mut self, now: Option<u64>, planted: Option<Sabotage>, command: Command) -> Vec<Effect> {
         self.planted = planted;
         self.now = now.unwrap_or(self.now);
@@ -114,7 +117,7 @@ impl QueueState {
             let (channel, outcome) = self.perform(command.session, sequence, operation, &mut effects);
             self.end_if_unused(consumed, &mut effects);
             effects.push(Effect::Outcome { session: command.session, sequence, channel, outcome });
-            // What is published with no time to live may still go to somebody who waits for it.
+            // A new message with a TTL of 0 can still be delivered to a waiting consumer.
             let fresh = (self.number_last > number_before).then_some(MessageNumber(self.number_last));
             self.dispatch(fresh, &mut effects);
             self.drop_expired(None, &mut effects);
@@ -127,8 +130,8 @@ impl QueueState {
         self.planted == Some(planted)
     }
 
-    /// A hash over everything in the state: replicas that applied the same log entries have the same. Costs
-    /// no more with many messages than with few.
+    /// Returns a hash of the whole state, which is equal on replicas that applied the same entries. The cost does not
+    /// depend on the number of messages.
     pub fn state_hash(&self) -> u64 {
         let sessions = self
             .sessions
@@ -144,12 +147,12 @@ impl QueueState {
             .wrapping_add(self.consumers.hash())
     }
 
-    /// Whether the queue has ever gone by other arguments than it began with.
+    /// Returns whether a policy has changed the queue's arguments since it was created.
     pub(crate) fn was_ruled(&self) -> bool {
         self.ruled.is_some()
     }
 
-    /// Whether the queue was deleted. It is still there until the metadata has followed.
+    /// Returns whether the queue has been deleted. Its state remains until the queue is removed from the metadata.
     pub fn has_ended(&self) -> bool {
         self.ended
     }
@@ -159,12 +162,12 @@ impl QueueState {
         self.number_last
     }
 
-    /// How many messages wait for a taker.
+    /// Returns the number of messages that are ready for delivery.
     pub fn ready_count(&self) -> u64 {
         self.messages.ready_count()
     }
 
-    /// How many messages are held, not yet settled.
+    /// Returns the number of messages that are delivered but not yet settled.
     pub fn unacked_count(&self) -> u64 {
         self.messages.held().len() as u64
     }
@@ -174,28 +177,28 @@ impl QueueState {
         self.messages.bytes()
     }
 
-    /// The bodies of ready messages, and of those that are held.
+    /// Returns the total body size in bytes of the ready messages and of the unacked messages.
     pub fn bytes_of_bodies(&self) -> [u64; 2] {
         [self.messages.ready_bytes(), self.messages.held().values().map(|held| held.item.body).sum()]
     }
 
-    /// Those of all messages that are in memory.
+    /// Returns the size in bytes of the bodies and properties that are not paged out.
     pub fn bytes_in_memory(&self) -> u64 {
         self.messages.bytes_here()
     }
 
-    /// Moves all messages from memory to pages, if they take `least` bytes or more.
+    /// Pages out all messages if they use at least `min_bytes` of memory.
     pub fn page_out(&mut self, least: u64, write: Write<'_>) {
         self.messages.page_out(least, write);
     }
 
-    /// Moves the messages that will be served last to pages of `page` bytes, as long as those that wait take more than
-    /// `most` bytes of memory and a page.
+    /// Pages out ready messages from the back of the queue, in pages of `page` bytes, while they use more memory than
+    /// `max_bytes` plus one page.
     pub fn page_out_last(&mut self, most: u64, page: u64, write: Write<'_>) {
         self.messages.page_out_last(most, page, write);
     }
 
-    /// The same state as if no message had ever been put back: a planted bug.
+    /// Resets the requeue and failure counts of all messages. Used only by a planted bug.
     pub(crate) fn without_counts(mut self) -> Self {
         self.messages = self.messages.without_counts();
         self
@@ -205,12 +208,13 @@ impl QueueState {
         self.consumers.all().len() as u64
     }
 
-    /// Whether another one is the queue's single active consumer.
+    /// Returns whether `consumer` is on standby because another consumer is the single active one.
     pub(crate) fn waits(&self, consumer: ConsumerKey) -> bool {
         self.consumers.waits(consumer)
     }
 
-    /// When something will happen by itself, in milliseconds: a command is needed then.
+    /// Returns the time in milliseconds at which the head message or the queue next expires. A command must be applied
+    /// then to trigger the expiry.
     pub fn due_at(&self) -> Option<u64> {
         let expires = self.messages.first(self.turn()).and_then(|(_, terms)| terms.expires_at);
         let unused =
@@ -218,7 +222,7 @@ impl QueueState {
         if self.ended { None } else { expires.into_iter().chain(unused).min() }
     }
 
-    /// The messages that the queue gave up and that have not arrived elsewhere, in order; no more than `most`.
+    /// Returns up to `limit` dead letters that have not been forwarded yet, in order.
     pub fn dead_letters(&self, most: usize) -> Vec<DeadLetter> {
         self.dead_numbers().take(most).filter_map(|number| self.dead_letter(number)).collect()
     }
@@ -233,12 +237,12 @@ impl QueueState {
         Some(DeadLetter { number, message, reason: *reason, paged })
     }
 
-    /// Of its body and properties.
+    /// Returns the size of a pending dead letter's body and properties, or 0 if it does not exist.
     pub(crate) fn dead_letter_bytes(&self, number: MessageNumber) -> u64 {
         self.messages.dead().get(&number).map_or(0, |(item, _)| item.body + u64::from(item.properties))
     }
 
-    /// The bodies of ready messages.
+    /// Returns the total body size of the ready messages.
     pub(crate) fn ready_bytes(&self) -> u64 {
         self.messages.ready_bytes()
     }
@@ -275,7 +279,7 @@ impl QueueState {
         self.messages.held().get(&message).map(|held| held.channel)
     }
 
-    /// A message that a channel holds. If it is on disk: an empty message, and its place.
+    /// Returns an unacked message. If it is paged out, returns an empty message and the location on disk.
     pub(crate) fn held_message(&self, number: MessageNumber) -> Option<(super::Message, Option<super::Spot>)> {
         self.messages.held().get(&number).map(|held| held.item.message())
     }
@@ -309,7 +313,7 @@ impl QueueState {
             {
                 (channel, Outcome::Ended)
             }
-            // The admission of its session's first operation has done the work.
+            // The previous session was already cleaned up when this session's first command was admitted.
             Operation::Start | Operation::Begin => {
                 self.used();
                 (0, Outcome::Done)
@@ -433,7 +437,7 @@ impl QueueState {
             return Outcome::InUse;
         }
         self.used();
-        // An identifier that is used again takes over what its cancelled bearer still holds.
+        // A reused consumer id inherits the unacked messages of the cancelled consumer.
         let held = self.messages.held_through(consumer.channel, Taker::Consumer(consumer.consumer));
         let held = if self.has(Sabotage::AttachForgetsHeld) { 0 } else { held };
         if let Some(prefetch) = self.consumers.attach(consumer, wishes, held) {
@@ -482,7 +486,7 @@ impl QueueState {
 
     fn purge(&mut self, effects: &mut Vec<Effect>) -> Outcome {
         let count = self.ready_count();
-        // An effect for each of millions would take more memory than the queue did.
+        // Group the numbers into ranges. Millions of individual effects would use more memory than the queue did.
         let mut stretches: Vec<RangeInclusive<u64>> = Vec::new();
         self.messages.take_all_ready(|MessageNumber(number)| match stretches.last_mut() {
             Some(last) if *last.end() + 1 == number => *last = *last.start()..=number,
@@ -498,7 +502,7 @@ impl QueueState {
         Outcome::Purged { count }
     }
 
-    /// An auto-delete queue ends after its last consumer: it was `consumed`, and is not any more.
+    /// If the last consumer has just left, restarts the `x-expires` timer and deletes an auto-delete queue.
     fn end_if_unused(&mut self, consumed: bool, effects: &mut Vec<Effect>) {
         if consumed && self.consumer_count() == 0 {
             if !self.has(Sabotage::ExpiresFromAttach) {
@@ -515,8 +519,8 @@ impl QueueState {
         if if_unused && self.consumer_count() > 0 {
             return Outcome::InUse;
         }
-        // What was given to a consumer may still be on its way there, and comes back if it does not arrive. RabbitMQ
-        // does not count it, so a transient queue does not either. A dead letter may be on its way to its next queue.
+        // Unacked messages make the queue non-empty, because they may be in flight and are requeued if they do not
+        // arrive. Transient queues ignore them, as RabbitMQ does. Pending dead letters also count.
         let held = if self.rules.transient || self.has(Sabotage::HeldSeemsEmpty) { 0 } else { self.unacked_count() };
         if if_empty && (self.ready_count() + held > 0 || self.has_dead_letters()) {
             return Outcome::NotEmpty;
@@ -526,8 +530,8 @@ impl QueueState {
         Outcome::Deleted { ready: self.ready_count() }
     }
 
-    /// Removes the channel's consumers and requeues what it holds, which counts as `failed` deliveries or not. Nothing
-    /// is dispatched before the caller has closed all that closes together.
+    /// Removes the channel's consumers and requeues its unacked messages, as failed deliveries if `failed` is set. Does
+    /// not dispatch, so the caller can close several channels first.
     fn close(&mut self, channel: ChannelKey, failed: bool, effects: &mut Vec<Effect>) {
         if !self.has(Sabotage::ClosedStillServed) {
             let detached = self.consumers.remove_channel(channel).into_iter();
@@ -548,8 +552,8 @@ impl QueueState {
         self.consumers.channels_of(session).chain(self.messages.channels_of(session)).collect()
     }
 
-    /// Serves ready messages, lowest number first, to the consumers in line until either runs out. Those that are too
-    /// old are given up instead, except for a `fresh` one.
+    /// Delivers ready messages in order until messages or consumer credit run out. Discards expired messages, except
+    /// for the just published message `fresh`.
     fn dispatch(&mut self, fresh: Option<MessageNumber>, effects: &mut Vec<Effect>) {
         let anybody = self.has(Sabotage::ActivePassedOver);
         while !self.ended && (self.consumers.any_credit() || (anybody && self.consumers.any_in_line())) {
@@ -560,7 +564,7 @@ impl QueueState {
                 return;
             };
             let next = self.consumers.serve_next(self.has(Sabotage::TurnForgotten));
-            let (to, acks) = next.expect("someone in line has credit");
+            let (to, acks) = next.expect("a consumer has credit");
             let delivery = item.delivery(number);
             self.hand_over(number, item, to.channel, Taker::Consumer(to.consumer), acks, effects);
             effects.push(Effect::Deliver { to, delivery });

@@ -1,10 +1,10 @@
-//! Planted bugs of how a queue keeps its messages. Each is asked for by name; without, nothing is touched.
+//! Planted bugs in requeueing. They have no effect unless they are enabled.
 
 use super::{QueueState, Terms, messages::Item};
 use crate::platform::Sabotage;
 
 impl QueueState {
-    /// How a message goes back to its place while a bug is planted; `None` if none touches that.
+    /// Returns the requeued message as altered by the enabled planted bug, or `None` if no such bug affects requeueing.
     pub(super) fn spoilt_requeue(&self, item: &Item, failed: bool) -> Option<Item> {
         let terms = item.terms;
         let requeued = || item.clone().requeued(failed);

@@ -1,15 +1,15 @@
 //! The priorities of a quorum queue without `x-max-priority`, as in RabbitMQ 4.2: 0 to 4 are normal, the rest high.
 //!
-//! Two of three turns go to a high message. The third goes to the oldest message, so normal ones do not starve.
-//! Requeued messages come before all others. The turn follows from the number of messages that have left the line, so
-//! it needs no extra state.
+//! Two of every three deliveries take a high-priority message. The third takes the oldest message, so normal messages
+//! do not starve. Requeued messages come before all others. The position in this cycle is derived from the number of
+//! dequeued messages, so it needs no extra state.
 
 use super::{MessageNumber, QueueState};
 use crate::routing::QueueSpec;
 
 const NORMAL_MAX: u8 = 4;
 
-/// The number of consecutive turns of high messages.
+/// The number of consecutive deliveries that prefer high-priority messages.
 const HIGH_TURNS: u64 = 2;
 
 /// The rule that selects the next message.
@@ -43,7 +43,7 @@ impl QueueState {
         Self { two_priorities: spec.has_two_priorities(), ..Self::following(spec.into()) }
     }
 
-    /// The priority under which the queue stores a message with the `published` one.
+    /// Maps a message's `published` priority to the priority that the queue stores.
     pub(super) fn effective_priority(&self, published: u8) -> u8 {
         if self.is_strict() { published.min(self.rules.priority_max) } else { (published > NORMAL_MAX).into() }
     }
@@ -56,7 +56,7 @@ impl QueueState {
         if taken % (HIGH_TURNS + 1) < HIGH_TURNS { Turn::High } else { Turn::Oldest }
     }
 
-    /// A policy's `max-priority` replaces the two priorities.
+    /// Returns whether the queue uses strict priorities. A policy's `max-priority` overrides the two-priority mode.
     fn is_strict(&self) -> bool {
         !self.two_priorities || self.rules.priority_max > 0
     }

@@ -1,4 +1,4 @@
-//! From log to state machine and back: committed entries are applied, snapshots restored, logs cut behind snapshots.
+//! Applies committed entries, restores snapshots and compacts logs.
 
 use raft::eraftpb::Entry;
 
@@ -16,8 +16,8 @@ use crate::{
 };
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// The leader's metadata skipped a part of its history here: a group that was opened and closed in that part will
-    /// never be opened on this node, and what recovery found of it can go.
+    /// Discards recovered data of groups that do not exist after a metadata snapshot is installed. Their deletion was
+    /// in the skipped entries, so this node would never open them.
     pub(super) fn forget_gone(&mut self) {
         let existing = self.host.groups();
         let gone: Vec<GroupId> = self.dormant.keys().filter(|group| !existing.contains(group)).copied().collect();
@@ -73,7 +73,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             if !self.platform.observes_entries() {
                 continue;
             }
-            // A queue that was deleted a moment ago has no state that could be told.
+            // A queue that was just deleted has no state to report.
             let Some(state) = self.host.state_hash(id) else { continue };
             let state_hash = replica_hash(state, self.groups[&id].members());
             let (index, term, hash) = (LogIndex(entry.index), Term(entry.term), entry_hash(&entry_from_raft(entry)));
@@ -100,7 +100,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     pub(super) fn compact(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.can_compact()) else { return };
         let tail = if self.platform.chance(Chaos::TailForgotten) { 0 } else { self.config.compaction.tail };
-        // A state may be as large as all that the queue holds: two of them are enough.
+        // Free the old snapshot first. It can be as large as the queue, and this avoids a third copy in memory.
         group.drop_snapshot();
         let snapshot = group.compact(self.host.snapshot(id), tail, self.platform.sabotaged(Sabotage::SnapshotAtCommit));
         let (index, term) = (snapshot.index, snapshot.term);

@@ -1,4 +1,4 @@
-//! From what Raft has ready to the log and back, in the order that its promises need: written, synced, then sent.
+//! Processes Raft's `Ready` output in the order that safety requires: write, fsync, then send.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use crate::{
     storage::{HardState, Record, Snapshot, named_in},
 };
 
-/// What one write makes durable, and what waits for it.
+/// The records of one log write, and the actions that wait for its fsync.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) records: Vec<Record>,
-    /// Founders whose disks it writes.
+    /// Founders whose disk ids this batch records.
     pub(super) known: Vec<NodeId>,
-    /// Groups whose probation it ends.
+    /// Groups whose probation ends with this batch.
     pub(super) whole: Vec<GroupId>,
-    /// It goes to the log even without records, which then gives back what it can.
+    /// Submit the batch even if it is empty, so that the log writer reclaims disk space.
     pub(super) tidies: bool,
     waiting: Vec<Waiting>,
 }
@@ -34,19 +34,19 @@ impl Batch {
 pub(super) struct InFlight {
     pub(super) since: Duration,
     bytes: u64,
-    /// How long it may take: see [`super::ReplicationConfig::stall_limit`].
+    /// The time after which this write counts as stalled. See [`super::ReplicationConfig::stall_limit`].
     pub(super) limit: Duration,
-    /// Its leaders have stepped down.
+    /// Whether this write has exceeded `limit`, which makes this node step down as leader.
     pub(super) stalled: bool,
     known: Vec<NodeId>,
     whole: Vec<GroupId>,
     waiting: Vec<Waiting>,
 }
 
-/// What happens once a ready is durable.
+/// The work deferred until a Raft `Ready` is durable.
 struct Waiting {
     group: GroupId,
-    /// Raft's number of the ready.
+    /// The sequence number that Raft gave the `Ready`.
     number: u64,
     last: Option<LogIndex>,
     hard_state: Option<HardState>,
@@ -55,7 +55,7 @@ struct Waiting {
 }
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Collects everything that is ready, and starts the next write if the log is idle.
+    /// Handles the `Ready` output of all changed groups, and starts the next write if the log is idle.
     pub(super) fn settle(&mut self) -> Result<(), DriverError> {
         while let Some(id) = self.touched.pop_first() {
             while let Some(group) = self.groups.get_mut(&id)
@@ -149,7 +149,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.unsynced += 1;
             self.gathering.waiting.push(waiting);
         } else if group.unsynced > 0 {
-            // Nothing of its own to write, but it must not overtake what was ready before it.
+            // This `Ready` needs no write, but must not overtake earlier ones that are waiting for an fsync.
             group.unsynced += 1;
             let gathered = self.gathering.waiting.iter().any(|earlier| earlier.group == id);
             let gathered = gathered && !self.platform.sabotaged(Sabotage::ReadyOvertakes);
@@ -159,15 +159,15 @@ impl<P: Platform, H: Host> Driver<P, H> {
             group.node.on_persist_ready(number);
             self.send(id, waiting.messages);
         }
-        // A leader may replicate while its own disk works: its own copy counts only after the sync (Raft thesis,
-        // 10.2.1).
+        // A leader may replicate in parallel with its own write. Its own copy counts towards the majority only after
+        // the fsync (Raft thesis, 10.2.1).
         self.send(id, immediate);
         self.apply(id, &committed)?;
         self.look(id);
         Ok(())
     }
 
-    /// The log has synced its oldest batch: what it promises may be said.
+    /// Completes the oldest batch after its fsync: advances Raft and sends the messages that depended on it.
     pub(super) fn persisted(&mut self, persisted: Persisted) -> Result<(), DriverError> {
         let batch = self.in_flight.pop_front().expect("the log reports each batch once");
         self.pages.room().spend(batch.bytes);
@@ -189,7 +189,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 group.installing -= usize::from(!self.platform.sabotaged(Sabotage::InstallingForEver));
                 group.node.advance_apply_to(snapshot.index.0);
                 self.restore(id, &snapshot)?;
-                // The log may have those of a later snapshot already.
+                // Report this snapshot's members, because the log may already have those of a later snapshot.
                 self.tell_members(id, snapshot.index, &snapshot.members);
                 if id == GroupId::META {
                     self.forget_gone();

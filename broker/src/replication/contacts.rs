@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::platform::NodeId;
 
-/// What a node reports to each peer.
+/// The liveness and connectivity report that a node sends to each peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct NodeHeartbeat {
     /// Drawn at random when the process starts: a new value shows a restart.
@@ -74,18 +74,18 @@ impl Contacts {
         }
     }
 
-    /// A part of a large frame has arrived.
+    /// Records that part of a large frame has arrived from a peer.
     pub(super) fn note_large_frame(&mut self, from: NodeId) {
         self.note_traffic(from);
         self.receives_large.insert(from);
     }
 
-    /// The peer's process has exited.
+    /// Removes a peer whose process has exited.
     pub(super) fn forget(&mut self, peer: NodeId) {
         self.peers.remove(&peer);
     }
 
-    /// The peer's process, unless it has exited or never sent a heartbeat.
+    /// Returns the random id of the peer's process, unless it has exited or never sent a heartbeat.
     pub(super) fn process(&self, peer: NodeId) -> Option<u64> {
         self.peers.get(&peer).map(|contact| contact.heartbeat.process)
     }

@@ -1,17 +1,16 @@
-//! Messages to peers that a chaos point sends another way: not at all, later, or twice.
+//! Chaos points that drop, delay or duplicate messages to peers.
 //!
-//! Raft takes its network for one that does all of that. Only entries, votes and answers take detours: of a lost
-//! snapshot the leader must hear.
+//! Raft tolerates all three. Snapshots are exempt, because the leader must be notified when a snapshot is lost.
 
 use crate::{
     platform::{Chaos, NodeId, Platform},
     replication::{link::Links, wire::Frame},
 };
 
-/// The longest that a second copy may take, in ticks of the driver: longer than any election.
+/// The maximum delay of a duplicate, in driver ticks. Longer than any election.
 const AGAIN_TICKS_MAX: u64 = 40;
 
-/// What is on a detour, with the tick at which it leaves.
+/// Delayed and duplicated frames, each with the tick at which to send it.
 #[derive(Default)]
 pub(crate) struct Detours {
     ticks: u64,
@@ -19,7 +18,7 @@ pub(crate) struct Detours {
 }
 
 impl Detours {
-    /// Sends `frame` its way, if it takes a detour; gives it back otherwise.
+    /// Applies the chaos points to `frame`. Returns the frame if it should be sent now.
     pub(crate) fn take<P: Platform>(&mut self, platform: &P, to: NodeId, frame: Frame) -> Option<Frame> {
         if platform.chance(Chaos::MessageLost) {
             return None;
@@ -35,7 +34,7 @@ impl Detours {
         Some(frame)
     }
 
-    /// A tick has passed: what is due leaves.
+    /// Advances one tick and sends the frames that are due.
     pub(crate) fn tick(&mut self, links: &Links) {
         self.ticks += 1;
         for (_, to, frame) in self.waiting.extract_if(.., |(due, ..)| *due <= self.ticks) {

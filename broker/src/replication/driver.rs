@@ -1,4 +1,4 @@
-//! The loop that steps all groups of a node: what comes in, the ticks, and what goes out.
+//! The event loop that drives all Raft groups of a node: inputs, ticks and outgoing messages.
 
 use std::{
     cell::RefCell,
@@ -52,27 +52,27 @@ pub struct Driver<P: Platform, H: Host> {
     pub(super) links: Links,
     inputs: mpsc::UnboundedReceiver<Input>,
     pub(super) groups: BTreeMap<GroupId, Group>,
-    /// What recovery found of groups that nobody has opened yet.
+    /// The recovered state of groups that are not open yet.
     pub(super) dormant: Recovered,
-    /// Groups that the disk does not know, as long as the metadata may be behind: they may have been deleted since. To
-    /// begin them anew would bring a deleted queue back, which takes messages and confirms them.
+    /// Groups with no data on disk, which open only after the metadata has caught up. They may have been deleted, and a
+    /// resurrected queue would accept and confirm messages.
     unproven: Vec<OpenGroup>,
     caught_up: bool,
-    /// Shared with the links.
+    /// The bootstrap state, shared with the links for their handshakes.
     pub(super) founding: Rc<RefCell<Founding>>,
     /// Messages for groups that this node does not know yet.
     early: Early,
-    /// Peers of whose large frames some part has come since the last tick.
+    /// Peers from which part of a large frame has arrived since the last tick.
     moving: BTreeSet<NodeId>,
-    /// Groups that may have something ready.
+    /// Groups that may have `Ready` output to process.
     pub(super) touched: BTreeSet<GroupId>,
-    /// Groups whose newest snapshot has other members than count now.
+    /// Groups that need a new snapshot because their latest one has outdated members.
     pub(super) outdated: BTreeSet<GroupId>,
-    /// The group that was the last to give up entries for lack of memory.
+    /// The last group whose log was trimmed to free memory. The next round starts after it.
     pub(super) shortened_last: GroupId,
     pub(super) ticks: u64,
     pub(super) gathering: Batch,
-    /// Batches that the log is busy with, oldest first.
+    /// Batches that are being written and synced, oldest first.
     pub(super) in_flight: VecDeque<InFlight>,
     pub(super) batches: mpsc::UnboundedSender<Vec<Record>>,
     pub(super) detours: Detours,
@@ -115,7 +115,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
             Sabotage::SpareUncut,
         ];
         wal.plant(bugs.into_iter().find(|bug| platform.sabotaged(*bug)));
-        // A disk of format 1 does not say that it belongs somewhere; that it counts in the metadata does.
+        // Format 1 has no `Home` record. Such a disk belongs to a cluster if its probation in the metadata group has
+        // ended.
         let counts = recovered.get(&GroupId::META).is_some_and(|meta| meta.hard_state.whole);
         let home = wal.home().or_else(|| counts.then_some(Home { cluster: None, original: false }));
         let mut known = Founding::new(config.node, config.disk, &config.founders, wal.known(), home);
@@ -162,7 +163,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Runs until something happens that the node cannot go on after.
+    /// Runs the event loop until a fatal error occurs.
     pub async fn run(mut self) -> DriverError {
         loop {
             let mut tick = pin!(self.platform.sleep(self.config.tick));
@@ -253,7 +254,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     pub(super) fn receive(&mut self, from: NodeId, id: GroupId, message: WireMessage) {
         if message.from != from || message.to != self.config.node || !message.is_consistent() {
-            tracing::warn!(%from, group = %id, "dropped a message that contradicts itself");
+            tracing::warn!(%from, group = %id, "dropped an inconsistent Raft message");
             return;
         }
         let Some(group) = self.groups.get(&id) else { return self.early.keep(from, id, message) };
@@ -270,7 +271,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Hands Raft a message for which the disk has room, and all pages.
+    /// Passes a message to Raft. The caller has already reserved disk space and fetched any snapshot pages.
     pub(super) fn step(&mut self, from: NodeId, id: GroupId, mut message: WireMessage) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         tamper::received(&self.platform, &mut group.node, &mut message);
@@ -282,7 +283,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if group.has_installed(&message) {
             group.node.report_snapshot(from.0, SnapshotStatus::Finish);
         }
-        // Raft refuses what makes no sense to it (an unknown peer, say), which is as if it were lost.
+        // A message that Raft rejects, for example from an unknown peer, is treated as lost.
         if let Err(error) = group.node.step(message.into_raft()) {
             tracing::debug!(%from, group = %id, %error, "refused a message");
         }
@@ -290,8 +291,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.look(id);
     }
 
-    /// Proposes a command of this node's session: here, or where the leader is. Without a leader it is dropped, and
-    /// the session resends it when there is one.
+    /// Proposes a command of this node's session, or forwards it to the leader. If there is no leader, the command is
+    /// dropped and the session resends it later.
     fn submit(&mut self, id: GroupId, command: Bytes) {
         self.wake(id);
         let Some(group) = self.groups.get(&id) else { return };
@@ -313,12 +314,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.look(id);
     }
 
-    /// Messages to `peer` may be lost. Raft would find out in its own time; told, it probes again at once, and a
-    /// snapshot that was under way does not block the follower.
+    /// Reports to Raft that messages to `peer` may be lost. The leader then probes immediately, and an interrupted
+    /// snapshot does not block the follower.
     fn disconnected(&mut self, peer: NodeId) {
         for (&id, group) in self.groups.iter_mut().filter(|(_, group)| group.leads()) {
             group.node.report_unreachable(peer.0);
-            // It may come back with another disk.
+            // The peer may return with an empty disk.
             group.whole_followers.remove(&peer);
             if !self.platform.sabotaged(Sabotage::SnapshotNeverAgain) {
                 group.node.report_snapshot(peer.0, SnapshotStatus::Failure);
@@ -327,13 +328,14 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Opens a group, unless it was deleted by what the metadata has applied since, or may have been.
+    /// Opens a group if it is still in the metadata. A group with no local data is deferred until the metadata has
+    /// caught up.
     fn open_if_there(&mut self, open: OpenGroup) -> Result<(), DriverError> {
         if !self.host.has(open.group) {
             return Ok(());
         }
-        // On a disk that is on probation older queues must be too, from before the metadata is whole: there it votes in
-        // nothing, deleted or not.
+        // On a new disk, older queues must enter probation before the metadata group leaves it. Opening a deleted queue
+        // is harmless here, because a replica on probation does not vote.
         let on_probation = self.begins_on_probation(open.group, None);
         let is_known = open.group == GroupId::META || self.dormant.contains_key(&open.group);
         if self.caught_up || on_probation || is_known {
@@ -359,9 +361,10 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let is_recovered = recovered.is_some();
         let mut group = Group::open(&self.platform, &self.config, open, recovered, on_probation)
             .map_err(|source| DriverError::Raft { group: id, source })?;
-        // Alone it needs nobody's vote, and nobody else would ever wake it.
+        // A sole voter campaigns immediately: it needs no other votes, and no peer would wake it.
         if on_probation {
-            // The disk knows it before it is whole in the metadata, and so takes later groups for new.
+            // Persist this group's probation before that of the metadata ends. After that, unknown groups are treated
+            // as new.
             self.gathering.records.push(Record::HardState(id, group.hard_state()));
         } else if campaign || group.is_only_voter(self.config.node) {
             group.node.campaign().ok();
@@ -419,7 +422,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 group.hear_of(self.config.node, &moving);
                 self.touched.insert(id);
             }
-            // Between a snapshot's arrival and its sync, Raft's log has a gap that an election would fall into.
+            // Do not tick between a snapshot's arrival and its fsync: an election would read a gap in Raft's log.
             if group.installing == 0 && group.probation.is_none() && tamper::tick(&self.platform, &mut group.node) {
                 self.look(id);
             }
@@ -440,8 +443,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         led.map(|(id, _)| id).collect()
     }
 
-    /// Gives up leadership. The role is laid down in the same term, as when a quorum is out of reach; the vote of the
-    /// term stays spent.
+    /// Steps down as leader of the given groups. The term and vote are unchanged, as when a quorum check fails.
     pub(super) fn step_down(&mut self, led: Vec<GroupId>) {
         for id in led {
             let raft = &mut self.groups.get_mut(&id).expect("listed a moment ago").node.raft;
@@ -451,7 +453,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Looks at a group after something happened to it.
+    /// Marks the group for `Ready` processing and reports any leader change. Call after every change to its Raft state.
     pub(super) fn look(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id) else { return };
         self.touched.insert(id);
@@ -492,7 +494,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 }
 
-/// A command as the log has it: with the leader's time of day behind it, so that all replicas know the same one.
+/// Appends the leader's wall-clock time to a command, so that all replicas apply it with the same timestamp.
 fn stamp(command: Bytes, now: Duration) -> Vec<u8> {
     let millis = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
     let mut stamped = Vec::from(command);

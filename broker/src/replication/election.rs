@@ -1,7 +1,8 @@
-//! Who leads, and when a follower loses patience.
+//! Tracks leader changes and makes election timeouts deterministic.
 //!
-//! Raft draws election timeouts from a generator that no seed reaches. So after whatever may have made it draw, the
-//! timeout is overwritten by one of ours, drawn from the platform when the role or the term changes.
+//! The `raft` crate draws election timeouts from a generator that cannot be seeded. So the timeout is overwritten after
+//! every call that may have drawn one. The replacement comes from the platform's generator, and changes with the role
+//! or term.
 
 use raft::{RawNode, StateRole};
 
@@ -10,16 +11,16 @@ use crate::{
     replication::log::GroupLog,
 };
 
-/// A group's role as last told to observers, and its own election timeout.
+/// A group's last observed role, term and leader, and its seeded election timeout.
 pub(crate) struct Election {
     role: StateRole,
     term: u64,
     leader: u64,
-    /// In ticks.
+    /// The election timeout, in ticks.
     timeout: usize,
 }
 
-/// What changed since the last look.
+/// A group's leader and term after either has changed.
 pub(crate) struct Change {
     pub leader: Option<NodeId>,
     pub term: Term,
@@ -33,7 +34,8 @@ impl Election {
         Self { role: raft.state, term: raft.term, leader: raft.leader_id, timeout }
     }
 
-    /// To be called after everything that may change role, term or leader. `Some` if the leader is another now.
+    /// Reports role changes and restores the seeded timeout. Call after anything that may change the role, term or
+    /// leader. Returns `Some` if the leader or term changed.
     pub(crate) fn follow<P: Platform>(
         &mut self,
         platform: &P,
@@ -45,7 +47,7 @@ impl Election {
         if (role, term) != (self.role, self.term) {
             self.timeout = draw(platform, raft.election_timeout());
         }
-        // What raft has drawn is from the system's entropy.
+        // Overwrite the timeout that `raft` drew from system entropy.
         if !platform.sabotaged(Sabotage::UnseededElection) {
             raft.set_randomized_election_timeout(self.timeout);
         }
@@ -65,7 +67,7 @@ impl Election {
         changed.then_some(Change { leader: (leader != 0).then_some(NodeId(leader)), term: Term(term) })
     }
 
-    /// Has a follower lose patience in so many ticks.
+    /// Makes the follower's election timeout expire in `ticks` ticks.
     pub(crate) fn hasten(&self, node: &mut RawNode<GroupLog>, ticks: usize) {
         node.raft.election_elapsed = self.timeout.saturating_sub(ticks);
     }

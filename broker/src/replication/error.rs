@@ -1,11 +1,11 @@
-//! What a node's replication cannot go on after.
+//! Fatal errors of the replication driver.
 
 use crate::{
     platform::{GroupId, LogIndex, NodeId},
     replication::inputs::LogError,
 };
 
-/// Why a driver ended.
+/// The error that stopped the driver.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     #[error("{0}")]
@@ -16,8 +16,8 @@ pub enum DriverError {
     Command { group: GroupId, index: LogIndex, reason: String },
     #[error("group {group} cannot start: {source}")]
     Raft { group: GroupId, source: raft::Error },
-    #[error("this node was removed from its cluster, says {by}: it cannot come back under its number")]
+    #[error("this node was removed from its cluster (reported by {by}): it cannot rejoin with the same node id")]
     Removed { by: NodeId },
-    #[error("the node's other parts are gone")]
+    #[error("replication stopped because another task of the node has exited")]
     Abandoned,
 }

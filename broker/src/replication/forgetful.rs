@@ -1,13 +1,12 @@
-//! Peers that have forgotten what they had acknowledged: their disk is new, or it lost its last entries unnoticed.
+//! Handles followers that have lost acknowledged entries, because their disk was replaced or their log was truncated.
 //!
-//! Raft rules this out, and its implementation relies on that: a leader goes on where it believes the follower to be,
-//! takes every rejection from before that for a stale one, and tells it to commit what it no longer has, which makes
-//! the follower panic. Here a follower commits nothing that it does not have, and a leader that learns of it counts the
-//! follower's log as empty and sends everything again.
+//! Raft assumes that this cannot happen. The leader would ignore the follower's rejections as stale and send a commit
+//! index beyond its log, which makes the follower panic. Here, a follower never commits entries that it lacks. A leader
+//! that detects the loss treats the follower's log as empty and resends everything.
 //!
-//! Here it is only about what follower and leader make of each other's logs. That a node with a new disk must not count
-//! until it is whole is the matter of [`super::probation`]. A node that has lost only the end of its log stops once a
-//! peer has seen more of it ([`super::link`]). Until then it counts, and one more failure can lose committed entries.
+//! This module only repairs replication. [`super::probation`] keeps a node with a new disk from voting until it has
+//! caught up. A node that lost only the end of its log stops once it meets a peer that has seen more ([`super::link`]).
+//! Until then it votes, and one more failure can lose committed entries.
 
 use raft::{RawNode, StateRole};
 
@@ -16,11 +15,11 @@ use crate::replication::{
     wire::{MessageKind, WireMessage},
 };
 
-/// Prepares Raft for a message that only a forgetful peer sends, or a forgetful node gets.
+/// Adjusts the message or the follower's progress if the message shows that either node has lost entries.
 pub(super) fn received(node: &mut RawNode<GroupLog>, message: &mut WireMessage) {
     let raft = &mut node.raft;
     match message.kind {
-        // The leader speaks of entries that this node once had. What there is now need not be the same log.
+        // The commit index refers to entries that this node has lost. Its remaining log may not match the leader's.
         MessageKind::Heartbeat if message.commit > raft.raft_log.last_index() => {
             message.commit = raft.raft_log.committed;
         }
@@ -28,8 +27,8 @@ pub(super) fn received(node: &mut RawNode<GroupLog>, message: &mut WireMessage) 
             if raft.state == StateRole::Leader && message.term == raft.term =>
         {
             let Some(progress) = raft.mut_prs().get_mut(message.from.0) else { return };
-            // A log that ends before what it has acknowledged is not the one that acknowledged it. Stale messages may
-            // look like that; then the entries go out once more than they need to.
+            // A follower whose log ends before its acknowledged index has lost entries. A stale message can look the
+            // same, which only causes a redundant resend.
             let forgotten = match message.kind {
                 MessageKind::AppendResponse => message.reject && message.reject_hint < progress.matched,
                 _ => message.commit == 0 && progress.matched > 0 && progress.committed_index > 0,

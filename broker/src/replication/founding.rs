@@ -1,23 +1,23 @@
-//! Whether a founder with an empty disk begins a cluster, or has forgotten one.
+//! Decides whether a founder (an initial member) with an empty disk may bootstrap a cluster, or has lost its data.
 //!
-//! It cannot tell by itself. What it relies on:
+//! The node cannot decide this alone. It relies on three rules:
 //!
-//! - Each founder tells the others its disk; who is on probation itself writes the first one that it hears of each
-//!   founder, for ever. A founder has *met* the others once all of them have written its disk, and it theirs. So if an
-//!   earlier disk of it ever counted, all others had written that one, and would not write a second: all of them would
-//!   have to be on new disks too.
-//! - Whoever belongs to a cluster that has begun says so in the first frame of every stream, and its disk remembers it
-//!   ([`Home`]). A founder that hears of a cluster begins none. It then counts by having met the others only if one of
-//!   them counts since the beginning, on the same disk: that one would know of an earlier disk. Otherwise a leader has
-//!   to vouch for it (see [`super::probation`]).
-//! - A founder that hears of none waits for [`PATIENCE_TICKS`], in which every member that runs and reaches it has
-//!   dialled it. Then it begins, with the others or, as the only founder, alone.
+//! - Each founder announces its disk id to the others. A founder on probation permanently records the first id that it
+//!   receives from each. A founder has *met* the others once all have recorded its id and it has recorded theirs. If an
+//!   earlier disk of this founder ever voted, all others recorded that disk and refuse a second, unless they all have
+//!   new disks too.
+//! - A member of an existing cluster stores that fact ([`Home`]) and reports it in every handshake. A founder that
+//!   learns of a cluster does not bootstrap. Meeting the others then lets it vote only if one of them has voted on the
+//!   same disk since bootstrap, because that founder would know of an earlier disk. Otherwise it needs a fence from a
+//!   leader (see [`super::probation`]).
+//! - A founder that learns of no cluster waits [`DISCOVERY_TICKS`], long enough for every running, reachable member to
+//!   connect. It then bootstraps with the other founders, if any.
 //!
-//! What remains: nobody who knows the cluster runs and reaches the founders in that time. Then a second cluster begins.
-//! The two never mix: a cluster is called by the disk of its first leader, and nodes of different clusters refuse each
-//! other, loudly, and the founders take no more publishes while they hear a member of the first. That
-//! disk is known to all who began with it, so that they know their own cluster by its name, also before they have
-//! applied it. An operator who knows better forbids the beginning ([`Founding::never_begin`]).
+//! If no member reaches the founders in that time, they create a second cluster. The two clusters never merge. A
+//! cluster's id is the disk id of its first leader, and nodes with different cluster ids refuse each other and log a
+//! warning. The founders also block publishers while a member of the first cluster keeps connecting. Founders know each
+//! other's disk ids, so they recognise their own cluster's id even before applying it. An operator can disable
+//! bootstrapping ([`Bootstrap::disable`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,46 +28,47 @@ use crate::{
     storage::{DiskId, Home},
 };
 
-/// How long a founder listens before it begins a cluster, in ticks: longer than a member takes to dial it, also if an
-/// attempt under way has to time out first.
+/// How many ticks a founder waits for an existing cluster before bootstrapping. Longer than a member needs to
+/// reconnect, even if an earlier attempt must time out first.
 pub(super) const PATIENCE_TICKS: u64 = 60;
 
-/// What a node says of the cluster that it belongs to, in the first frame of a stream.
+/// The cluster that a node belongs to, as reported in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Belongs {
-    /// To none that it knows of: its disk is new.
+    /// The node has a new disk and knows of no cluster.
     Nowhere,
-    /// To one that has no name yet, or whose name it has not heard.
+    /// The node belongs to a cluster whose id is not yet assigned or not known to it.
     Unnamed,
     To(DiskId),
 }
 
-/// What to make of a peer that belongs somewhere.
+/// The result of comparing a peer's cluster with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kinship {
-    /// It may be of this cluster, or new.
+    /// The peer is new, or may belong to the same cluster.
     Possible,
-    /// This node's disk is new, and its node a member of that cluster.
+    /// This node has a new disk, and the peer belongs to the existing cluster.
     Forgotten,
-    /// The same founders, and another cluster.
+    /// The peer belongs to a different cluster with the same founders.
     Foreign,
 }
 
-/// What this node knows of the founders' disks, and of the cluster that it belongs to.
+/// This node's record of the founders' disk ids and of the cluster that it belongs to.
 #[derive(Clone)]
 pub(crate) struct Founding {
     node: NodeId,
     disk: DiskId,
     founders: BTreeSet<NodeId>,
-    /// The first disk that was heard of for each other founder, and whether that is durable.
+    /// The first disk id received from each other founder, and whether the record is durable.
     known: BTreeMap<NodeId, (DiskId, bool)>,
-    /// Who has written this node's disk, and whether that one counts since the beginning.
+    /// The founders that have recorded this node's disk id, and whether each has voted on its current disk since
+    /// bootstrap.
     recorded_by: BTreeMap<NodeId, bool>,
     home: Option<Home>,
-    /// Of the time on probation.
+    /// Ticks spent on probation.
     ticks: u64,
     may_begin: bool,
-    /// Always, unless a bug is planted.
+    /// Whether peers' reports of an existing cluster are used. False only with a planted bug.
     trusting: bool,
 }
 
@@ -92,42 +93,42 @@ impl Founding {
         }
     }
 
-    /// The other founders; none if this node is not one.
+    /// Returns the other founders, or an empty list if this node is not a founder.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         let founded = self.founders.contains(&self.node);
         self.founders.iter().copied().filter(|other| founded && *other != self.node).collect()
     }
 
-    /// Whether `node` might begin the cluster anew, if it lost its disk.
+    /// Returns whether `node` is an initial member, which could bootstrap a second cluster after losing its disk.
     pub(crate) fn is_founder(&self, node: NodeId) -> bool {
         self.founders.contains(&node)
     }
 
-    /// The cluster is known to exist: this node waits to hear of it, however long that takes.
+    /// Disables bootstrapping. The node waits indefinitely for contact with the existing cluster.
     pub(crate) fn never_begin(&mut self) {
         self.may_begin = false;
     }
 
-    /// Plants a bug: begins without having listened, and believes nobody who belongs elsewhere.
+    /// Planted bug: skips the discovery wait and ignores peers' reports of an existing cluster.
     pub(crate) fn trust_nobody(&mut self) {
         (self.ticks, self.trusting) = (PATIENCE_TICKS, false);
     }
 
-    /// This node's disk.
+    /// Returns this node's disk id.
     pub(crate) fn disk(&self) -> DiskId {
         self.disk
     }
 
-    /// One more tick on probation; how many there were.
+    /// Counts one tick on probation and returns the total.
     pub(crate) fn tick(&mut self) -> u64 {
         self.ticks += 1;
         self.ticks
     }
 
-    /// Whether this disk has all that its node ever promised, because the node never had another one that counted.
+    /// Returns whether this founder may vote without a fence, because no earlier disk of this node can have voted.
     pub(crate) fn counts(&self) -> bool {
-        // Both ways: one that went ahead without having written the others' disks would keep them waiting, and would
-        // not know their second ones.
+        // Require both directions. A founder that proceeded without recording the others' disks would block them, and
+        // could not detect their replacement disks.
         let met = |other: &NodeId| {
             self.recorded_by.contains_key(other) && self.known.get(other).is_some_and(|(_, durable)| *durable)
         };
@@ -151,14 +152,14 @@ impl Founding {
         }
     }
 
-    /// What to make of a peer that belongs there.
+    /// Compares the cluster that a peer reports with this node's cluster.
     pub(crate) fn kinship(&self, theirs: Belongs) -> Kinship {
         match (self.home, theirs) {
             _ if !self.trusting => Kinship::Possible,
             (_, Belongs::Nowhere) | (Some(_), Belongs::Unnamed) => Kinship::Possible,
             (None, _) => Kinship::Forgotten,
             (Some(Home { cluster: Some(own), .. }), Belongs::To(name)) if own != name => Kinship::Foreign,
-            // It takes part since the beginning, which was a moment ago: whoever leads first was there as well.
+            // This node has just bootstrapped, so its cluster's id must be one of the founders' disk ids.
             (Some(Home { cluster: None, original: true }), Belongs::To(name)) if !self.began_with(name) => {
                 Kinship::Foreign
             }
@@ -170,7 +171,7 @@ impl Founding {
         disk == self.disk || self.known.values().any(|(known, _)| *known == disk)
     }
 
-    /// This node belongs to a cluster of that name, if it has one. What is to be written, if that is news.
+    /// Records membership of an existing cluster, with its id if known. Returns the record to persist if it changed.
     pub(crate) fn settle(&mut self, cluster: Option<DiskId>) -> Option<Home> {
         let news = match self.home {
             None => Home { cluster, original: false },
@@ -181,7 +182,7 @@ impl Founding {
         Some(news)
     }
 
-    /// This node counts because it has met the others. What is to be written.
+    /// Marks this disk as an original member after meeting the other founders. Returns the record to persist.
     pub(crate) fn begin(&mut self) -> Home {
         let cluster = self.home.and_then(|home| home.cluster);
         let home = Home { cluster, original: true };
@@ -189,13 +190,13 @@ impl Founding {
         home
     }
 
-    /// A founder has written this node's disk.
+    /// Notes that founder `by` has durably recorded this node's disk id.
     pub(crate) fn recorded(&mut self, by: NodeId, original: bool) {
         self.recorded_by.insert(by, original);
     }
 
-    /// What a founder's word of its disk leads to. `on_probation`: who is whole knows nothing of founders that it has
-    /// not met.
+    /// Handles a founder's announcement of its disk id. A new id is recorded only while this node is `on_probation`.
+    /// After that, it cannot know whether the founder had an earlier disk.
     pub(crate) fn hear(&mut self, node: NodeId, disk: DiskId, on_probation: bool) -> Heard {
         if !self.founders.contains(&node) {
             return Heard::Nothing;
@@ -210,7 +211,7 @@ impl Founding {
         }
     }
 
-    /// It is durable which disk the founder has.
+    /// Marks a founder's recorded disk id as durable, and returns the id.
     pub(crate) fn wrote(&mut self, node: NodeId) -> DiskId {
         let (disk, durable) = self.known.get_mut(&node).expect("it was noted before it was written");
         *durable = true;
@@ -218,14 +219,14 @@ impl Founding {
     }
 }
 
-/// What comes of a founder's word of its disk.
+/// The result of handling a founder's disk id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Heard {
-    /// It is the one by which this node knows it.
+    /// The id matches the durable record for that founder.
     Known,
-    /// The first one: to be written.
+    /// The id is the first from that founder, and must be persisted.
     First,
-    /// Another one, or not to be known.
+    /// The id differs from the record, is not durable yet, or cannot be verified.
     Nothing,
 }
 

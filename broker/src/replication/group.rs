@@ -1,4 +1,5 @@
-//! One Raft group of this node: Raft's own state, what was told about it, and what its log weighs.
+//! This node's replica of one Raft group: the Raft state, its persistence status and the log growth since the last
+//! snapshot.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -19,43 +20,46 @@ use crate::{
     storage::{DiskId, EntryKind, HardState, LogEntry, RecoveredGroup, Snapshot, count_named},
 };
 
-/// Raft's flow control towards one follower: messages in flight, and their size in bytes. Heartbeats wait behind the
-/// message that is being written, so its way must be much shorter than an election timeout.
+/// Flow control per follower: the number of messages in flight, and the bytes per message. Heartbeats queue behind the
+/// message being written, so sending one must take much less than an election timeout.
 const INFLIGHT_MESSAGES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 
-/// What one round applies at most, in bytes, so that the loop stays responsive.
+/// The maximum bytes of entries applied per round, which keeps the event loop responsive.
 const COMMITTED_BYTES_MAX: u64 = 16 << 20;
 
-/// To name a page in a snapshot takes about a twentieth of the time that so many bytes of messages do.
+/// Log growth required between snapshots for each referenced page. Listing a page in a snapshot costs about 5% of the
+/// time to process this many message bytes.
 const LOG_BYTES_PER_PAGE: u64 = 4 << 10;
 
 pub(crate) struct Group {
     pub(crate) id: GroupId,
     pub(crate) node: RawNode<GroupLog>,
     pub(crate) election: Election,
-    /// Readies whose records are written or gathered and not yet synced.
+    /// The number of Raft `Ready`s that are waiting for an fsync.
     pub(crate) unsynced: usize,
-    /// Snapshots of the leader among them. Raft must not look at its log before they are applied.
+    /// The number of received snapshots that are waiting for an fsync. Raft must not read its log until they are
+    /// applied.
     pub(crate) installing: usize,
-    /// The commit index rose since the last record: it goes with the next write, since losing it costs nothing.
+    /// Whether the commit index has advanced since it was last written. It is safe to lose, so it waits for the next
+    /// write.
     pub(crate) commit_unwritten: bool,
-    /// The newest term that the disk knows of.
+    /// The highest term that is durable on disk.
     pub(crate) term_written: u64,
-    /// The term in which this node last voted for itself, as told to observers.
+    /// The last term for which this node's vote for itself was reported to observers.
     pub(crate) own_vote_told: u64,
     commit_told: u64,
-    /// The entry with which a majority gets to know that the latest change of members is committed.
+    /// The index of the entry whose commit shows that a majority knows the latest membership change to be committed.
     pub(crate) change_known: u64,
-    /// This disk may lack what its node has promised to the group.
+    /// Set while this disk may lack votes or entries that the node acknowledged earlier.
     pub(crate) probation: Option<Probation>,
-    /// A restart would not find this node on probation.
+    /// Whether the end of probation is durable.
     pub(crate) whole_written: bool,
-    /// The followers that have said the same of themselves, and when they last did.
+    /// Followers that have reported a durable end of probation, with the time of the last report.
     pub(crate) whole_followers: BTreeMap<NodeId, Duration>,
-    /// The new disks of followers that this node vouches for as the leader.
+    /// The fence entries that this leader has appended for followers with new disks.
     pub(crate) vouched: BTreeMap<NodeId, Vouched>,
-    /// Where the log ended when this process found it.
+    /// The last log index found by recovery.
     pub(crate) recovered_last: u64,
     pub(super) activity: Activity,
     /// The earliest tick for another attempt to transfer leadership because of a partial partition.
@@ -65,7 +69,7 @@ pub(crate) struct Group {
     weight: Weight,
 }
 
-/// What was applied since the last snapshot.
+/// The entries applied since the last snapshot, and the size of that snapshot.
 #[derive(Clone, Copy, Debug, Default)]
 struct Weight {
     entries: u64,
@@ -151,7 +155,7 @@ impl Group {
         }
     }
 
-    /// Whether nobody but `node` votes: it needs nobody's vote, and nobody could take over.
+    /// Returns whether `node` is the group's only voter.
     pub(crate) fn is_only_voter(&self, node: NodeId) -> bool {
         self.members().voters == [node]
     }
@@ -160,16 +164,17 @@ impl Group {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether it leads a term that its disk does not know of: alone it needs nobody's vote, and has not written its
-    /// own yet. If it lost its power now, it could lead the same term a second time, with other entries.
+    /// Returns whether this node leads a term that is not yet durable, which only a sole voter can do. After a power
+    /// loss it could lead the same term again with different entries.
     pub(crate) fn leads_unwritten(&self) -> bool {
         self.leads() && self.node.raft.term > self.term_written
     }
 
-    /// Tells observers of a new commit index, which should only rise. The term is that of the entry at the index.
+    /// Reports a changed commit index to observers, with the term of the entry at that index. The index should never
+    /// decrease.
     pub(crate) fn tell_commit<P: Platform>(&mut self, platform: &P) {
         let commit = self.node.raft.raft_log.committed;
-        // One that comes with a snapshot is told once the snapshot is in place of the log.
+        // A commit index from a snapshot is reported only after the snapshot is installed.
         if commit == self.commit_told || self.installing > 0 {
             return;
         }
@@ -183,16 +188,17 @@ impl Group {
         self.weight.bytes += bytes as u64;
     }
 
-    /// Whether the log has grown enough since the last snapshot. A large state must have been followed by half as
-    /// many bytes of log, so that snapshots never cost more than a constant factor of the log itself. The same holds
-    /// for the pages that it names.
+    /// Returns whether the log has grown enough for a new snapshot.
+    ///
+    /// The growth must be at least half the size of the last snapshot, and proportional to its page count. This keeps
+    /// the cost of snapshots within a constant factor of the cost of the log.
     pub(crate) fn is_heavy(&self, compaction: &Compaction) -> bool {
         self.weight.is_heavy(compaction)
     }
 
     /// The number of `entries` after which a snapshot with pages is due, if further entries follow.
     pub(crate) fn paged_snapshot_within(&self, entries: &[Entry], compaction: &Compaction) -> Option<usize> {
-        // A smaller log cannot have started a backlog on disk.
+        // With less log growth than this, the queue cannot have started paging.
         const PAGED_LOG_BYTES: u64 = 2 << 20;
         let mut weight = self.weight;
         let due = entries.split_last()?.1.iter().position(|entry| {
@@ -223,7 +229,8 @@ impl Group {
         self.node.mut_store().drop_snapshot();
     }
 
-    /// Cuts the log off behind the applied index, of which `state` is the state. `ahead` is a planted bug.
+    /// Creates a snapshot from `state` at the applied index and trims the log, keeping up to `tail` covered entries.
+    /// `ahead` is a planted bug that uses the commit index instead.
     pub(crate) fn compact(&mut self, state: Bytes, tail: u64, ahead: bool) -> Snapshot {
         let index = if ahead { self.node.raft.raft_log.committed } else { self.node.raft.raft_log.applied };
         let term = self.node.raft.raft_log.term(index).expect("the applied entry is in the log");
@@ -234,8 +241,8 @@ impl Group {
         snapshot
     }
 
-    /// Whether `message` shows that a follower has the snapshot that it was sent. Its own word of that may be lost with
-    /// its stream to this node, and Raft would wait for it for ever: until then the follower gets nothing more.
+    /// Returns whether a heartbeat response shows that the follower has installed its pending snapshot. The follower's
+    /// acknowledgement can be lost with its connection, and Raft would then never resume replication.
     pub(crate) fn has_installed(&self, message: &WireMessage) -> bool {
         let progress = self.node.raft.prs().get(message.from.0);
         message.kind == MessageKind::HeartbeatResponse
@@ -245,25 +252,25 @@ impl Group {
             })
     }
 
-    /// The log is the leader's snapshot from now on.
+    /// Resets the log growth counters after a snapshot from the leader replaces the log.
     pub(crate) fn installed(&mut self, snapshot: &Snapshot) {
         self.weight = Weight::behind(&snapshot.data);
     }
 }
 
-/// What a group looked like after recovery, for observers; also where planted bugs forget.
+/// Applies planted recovery bugs, corrects the commit index and reports the recovered state to observers.
 pub(crate) fn recover<P: Platform>(platform: &P, group: GroupId, recovered: &mut RecoveredGroup) {
     tamper::recovered(platform, group, recovered);
     let snapshot = recovered.snapshot.as_ref().map(|snapshot| (snapshot.index, snapshot.term)).unwrap_or_default();
     let last = recovered.entries.last().map_or(snapshot, |entry| (entry.index, entry.term));
-    // A commit index that was written behind the snapshot's is no news; Raft refuses to start below the snapshot.
+    // The stored commit index may be below the snapshot's index, which Raft rejects at startup.
     recovered.hard_state.commit = recovered.hard_state.commit.max(snapshot.0);
     let HardState { term, vote, commit, .. } = recovered.hard_state;
     let state = RecoveredState { group, term, vote, commit, snapshot, last };
     platform.observe(Observation::Recovered(Box::new(state)));
 }
 
-/// The hash by which observers tell entries apart: of term, kind and data.
+/// Hashes an entry's term, kind and data, so that observers can compare entries.
 pub(crate) fn entry_hash(entry: &LogEntry) -> u64 {
     let mut hasher = Xxh3Default::new();
     hasher.update(&entry.term.0.to_le_bytes());
@@ -275,7 +282,7 @@ pub(crate) fn entry_hash(entry: &LogEntry) -> u64 {
     hasher.digest()
 }
 
-/// Raft's entries as records of the log, told to observers.
+/// Converts Raft entries to log entries and reports them to observers.
 pub(crate) fn appended<P: Platform>(platform: &P, group: GroupId, entries: &[Entry]) -> Vec<LogEntry> {
     entries
         .iter()
@@ -290,19 +297,20 @@ pub(crate) fn appended<P: Platform>(platform: &P, group: GroupId, entries: &[Ent
         .collect()
 }
 
-/// The state of a group on a disk that is new to it.
+/// The state of a replica on a new disk, until it is safe for it to participate fully.
 #[derive(Default)]
 pub(crate) struct Probation {
-    /// Term and index of an entry that decides all that the node may have promised.
+    /// The term and index of the fence: a committed entry that supersedes all votes and acknowledgements of the old
+    /// disk.
     pub(super) fence: Option<(u64, u64)>,
-    /// In the metadata: the youngest group that was there at the fence. The old disk has never had a later one.
+    /// Metadata group only: the newest group that existed at the fence. The old disk cannot have stored a later group.
     pub(super) youngest_old: Option<GroupId>,
-    /// Voters that have never had an entry of the group, with their terms.
+    /// Voters that have reported an empty log for the group, with their terms.
     pub(super) untouched: BTreeMap<NodeId, u64>,
     pub(super) ticks: u64,
 }
 
-/// What a leader does for a voter's new disk.
+/// The fence entry that a leader has appended for a follower's new disk.
 pub(crate) struct Vouched {
     pub(super) disk: DiskId,
     pub(super) term: u64,
@@ -310,7 +318,7 @@ pub(crate) struct Vouched {
 }
 
 impl Probation {
-    /// Whether Raft may see the message.
+    /// Returns whether the message may be passed to Raft during probation.
     pub(crate) fn lets_pass(&self, message: &WireMessage) -> bool {
         match message.kind {
             MessageKind::RequestVote | MessageKind::RequestPreVote => {

@@ -32,7 +32,7 @@ const WAKES_PER_TICK: usize = 128;
 const WAKES_PER_TICK_UNDER_LOAD: usize = 16;
 const AWAKE_MANY: usize = 1024;
 
-/// What the replicas of a group send each other about hibernation.
+/// A hibernation control message between replicas of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum HibernationMessage {
     /// From the leader of `term`: the log ends at `index`, which is committed, and no more heartbeats follow.
@@ -57,7 +57,7 @@ impl Hibernation {
     }
 }
 
-/// Whether one replica is in use.
+/// Tracks whether a replica is idle or hibernating.
 #[derive(Default)]
 pub(super) struct Activity {
     /// The replica's Raft state when it was last compared.
@@ -65,7 +65,7 @@ pub(super) struct Activity {
     /// Ticks since the position changed or the replica woke.
     idle_ticks: usize,
     hibernating: bool,
-    /// The process of the leader that told this follower to hibernate.
+    /// The process id of the leader that sent this follower into hibernation.
     leader_process: Option<u64>,
 }
 
@@ -124,7 +124,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.hibernation.awake.iter().map(|id| (*id, &self.groups[id]))
     }
 
-    /// Starts ticking a group that was just opened. After a restart with many groups, one that `can_wait` is scheduled.
+    /// Starts ticking a newly opened group. If many groups are awake and `can_wait` is set, schedules a later wake-up
+    /// instead.
     pub(super) fn start_ticking(&mut self, id: GroupId, can_wait: bool) {
         let group = self.groups.get_mut(&id).expect("the group was just opened");
         group.has_moved();
@@ -200,7 +201,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Ticks the group again, and applies to it what the node heartbeats have shown while it hibernated.
+    /// Resumes ticking a hibernating group, and updates its timers and leader from the node heartbeats.
     pub(super) fn wake(&mut self, id: GroupId) {
         let Some(group) = self.groups.get_mut(&id).filter(|group| group.hibernates()) else { return };
         if self.platform.sabotaged(Sabotage::FollowerNeverWakes) && group.activity.leader_process.is_some() {
@@ -304,7 +305,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// An older node would close the stream on a frame that it cannot decode.
+    /// Returns whether the peer can decode hibernation frames. An older node would close the connection on receiving
+    /// one.
     fn supports_hibernation(&self, peer: NodeId) -> bool {
         self.links.level(peer).is_some_and(|level| level >= level::HIBERNATION)
     }

@@ -1,4 +1,4 @@
-//! What replication asks of the layer above it, and what that tells it to begin with.
+//! The interface between replication and the state machines, and the replication settings.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,60 +12,64 @@ use crate::{
     storage::{DiskId, Members, RecoveredGroup},
 };
 
-/// What replication asks of the layer that owns the state machines. Called from the driver's loop, never while an
-/// await is pending in it; a host must not call back into the driver except through its `DriverHandle`.
+/// The state machines that replication drives.
+///
+/// The driver calls these methods synchronously from its event loop. A host must call back into the driver only through
+/// its `DriverHandle`.
 pub trait Host: 'static {
-    /// Applies one committed command, behind which are 8 bytes with the time of day at which its leader took it, in
-    /// milliseconds, little-endian. (In format 2 there was no time.) Called once per entry and replica, in log order.
+    /// Applies one committed command. Called once per entry and replica, in log order.
+    ///
+    /// The last 8 bytes are the leader's wall-clock time at proposal, in milliseconds, little-endian. Format 2 has no
+    /// timestamp.
     ///
     /// # Errors
-    /// If it does not understand the command. To leave it out would make this replica differ from the others, so the
-    /// node cannot go on.
+    /// Fails if the command cannot be decoded. This stops the node, because skipping the command would make replicas
+    /// diverge.
     fn apply(&self, group: GroupId, command: &Bytes) -> Result<(), String>;
 
-    /// The hash of the group's state machine, equal on all replicas that applied the same log. `None`: there is none
-    /// any more, and the group is about to be closed.
+    /// Returns a hash of the group's state, equal on all replicas that applied the same log. Returns `None` if the
+    /// group was deleted and is about to close.
     fn state_hash(&self, group: GroupId) -> Option<u64>;
 
-    /// The group's whole state, for [`Host::restore`].
+    /// Serializes the group's state for [`Host::restore`].
     fn snapshot(&self, group: GroupId) -> Bytes;
 
-    /// Replaces the group's state by a snapshot, made by this node earlier or by another replica.
+    /// Replaces the group's state with a snapshot from this node or another replica.
     ///
     /// # Errors
-    /// What is wrong with the snapshot; the node cannot go on.
+    /// Fails if the snapshot is invalid. This stops the node.
     fn restore(&self, group: GroupId, snapshot: &Bytes) -> Result<(), String>;
 
-    /// Every group that exists, as far as this node's metadata tells.
+    /// Returns all groups in the local metadata.
     fn groups(&self) -> BTreeSet<GroupId>;
 
-    /// Whether that group is among them.
+    /// Returns whether `group` exists in the local metadata.
     fn has(&self, group: GroupId) -> bool {
         self.groups().contains(&group)
     }
 
-    /// The nodes of the cluster, as far as this node's metadata tells. Every one of them has a replica of each group.
+    /// Returns the cluster members in the local metadata. Each member has a replica of every group.
     fn members(&self) -> BTreeSet<NodeId>;
 
-    /// The nodes that were taken out of the cluster, for good.
+    /// Returns the nodes that were permanently removed from the cluster.
     fn removed(&self) -> BTreeSet<NodeId>;
 
-    /// Who leads the group from now on, as far as this node knows.
+    /// Called when this node sees the group's leader or term change.
     fn leader_changed(&self, group: GroupId, leader: Option<NodeId>, term: Term);
 
-    /// The stream to `peer` is new: what was sent before may have been lost.
+    /// Called when a connection to `peer` is established. Earlier messages may have been lost.
     fn connected(&self, peer: NodeId);
 
-    /// Commands that wait to be proposed, in order within each group. Asked for after `DriverHandle::flush`.
+    /// Returns the commands to propose, in order within each group. Called after `DriverHandle::flush`.
     fn take_commands(&self) -> Vec<(GroupId, Bytes)>;
 
-    /// Mail has come from another node's host.
+    /// Handles an opaque message from another node's host.
     fn take_mail(&self, from: NodeId, payload: &Bytes);
 
-    /// The group's replica cannot catch up, for lack of room on the disk. Called again as long as that lasts.
+    /// Called repeatedly while the group's replica lacks the disk space to catch up.
     fn stays_behind(&self, _group: GroupId) {}
 
-    /// Pages that were in memory are on disk.
+    /// Called after buffered pages have been written to disk.
     fn pages_written(&self) {}
 
     /// Bytes of applied entries that the logs of all groups may keep in memory together.
@@ -73,7 +77,7 @@ pub trait Host: 'static {
         u64::MAX
     }
 
-    /// Whether other nodes may transfer leadership to this node unasked. False while it is drained or stopping.
+    /// Returns whether peers may automatically transfer leadership to this node. False while it is drained or stopping.
     fn can_lead(&self) -> bool {
         true
     }
@@ -86,18 +90,18 @@ pub trait Host: 'static {
     /// A peer has reported its [`Self::has_memory_alarm`].
     fn peer_memory_alarm(&self, _peer: NodeId, _is_raised: bool) {}
 
-    /// One tick has passed.
+    /// Called on every driver tick.
     fn tick(&self);
 }
 
-/// When a group's log is cut off behind a snapshot.
+/// Thresholds for taking a snapshot and trimming a group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
-    /// Applied entries since the last snapshot.
+    /// A snapshot is due after this many applied entries.
     pub entries: u64,
-    /// Bytes of applied entries since the last snapshot.
+    /// A snapshot is due after this many bytes of applied entries.
     pub bytes: u64,
-    /// Entries kept in memory behind a snapshot, so that a follower that is only a little late needs no snapshot.
+    /// How many entries covered by a snapshot stay in memory, so that a slightly lagging follower needs no snapshot.
     pub tail: u64,
 }
 
@@ -107,35 +111,35 @@ impl Default for Compaction {
     }
 }
 
-/// How the groups of a node keep time and space.
+/// Identity, timing and compaction settings for a node's Raft groups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationConfig {
     pub node: NodeId,
-    /// The disk that the node runs on.
+    /// The id of the node's data folder.
     pub disk: DiskId,
-    /// Who began the cluster.
+    /// The initial members of the cluster.
     pub founders: Vec<NodeId>,
     /// Raft's unit of time.
     pub tick: Duration,
-    /// A follower that hears nothing for this many ticks, or up to twice as many, starts an election.
+    /// The minimum election timeout, in ticks. The actual timeout is random, up to twice this value.
     pub election_ticks: usize,
     pub heartbeat_ticks: usize,
-    /// A leader whose oldest sync takes longer than this steps down: its followers have the majority without it. What
-    /// is large is given more time.
+    /// A leader steps down if an fsync takes longer than this, because its followers can form a majority without it.
+    /// Large writes get extra time.
     pub stall_limit: Duration,
     pub compaction: Compaction,
 }
 
-/// What recovery found of all groups.
+/// The state of each group as recovered from disk.
 pub type Recovered = BTreeMap<GroupId, RecoveredGroup>;
 
 /// A group to open on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenGroup {
     pub group: GroupId,
-    /// For logs and observers.
+    /// The name shown in logs and observations.
     pub name: String,
     pub members: Members,
-    /// Start an election at once: this node is the one whose client waits for the group.
+    /// Whether to start an election immediately, because a client of this node is waiting for the group.
     pub campaign: bool,
 }

@@ -1,4 +1,4 @@
-//! What a node's driver reacts to, and how the rest of the node tells it.
+//! The driver's input events, and the handle through which the rest of the node sends them.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -17,7 +17,7 @@ use crate::{
     storage::{DiskId, Members, PagePlace, StorageError},
 };
 
-/// What the loop reacts to.
+/// An event for the driver's loop.
 pub(crate) enum Input {
     Peer {
         from: NodeId,
@@ -62,27 +62,27 @@ pub(crate) enum Input {
         contents: Bytes,
         index: Bytes,
     },
-    /// The pages are durable that were put before the last round of writing began.
+    /// A page flush has finished: all pages added before it started are durable.
     PagesWritten,
-    /// A part of a large frame has come from this peer. What is small and urgent waits behind it.
+    /// Part of a large frame has arrived from this peer. The peer's heartbeats are queued behind that frame.
     Moving(NodeId),
     Connected(NodeId),
     Disconnected(NodeId),
-    /// The log has commands from here on that only programs of this format understand.
+    /// From now on, reading the log requires support for this storage format.
     Format(u8),
-    /// The peer's machine says that nobody listens there any more.
+    /// The peer's process has exited: its host refuses connections.
     Gone(NodeId),
     Open(OpenGroup),
     Close(GroupId),
-    /// The metadata holds everything that was committed when this node started.
+    /// This node has applied all metadata committed before it started.
     CaughtUp,
-    /// This node belongs to a cluster that has begun: to the one of that name, if it is known.
+    /// This node belongs to an existing cluster. Carries the cluster id if known.
     Belongs(Option<DiskId>),
     /// A peer says that the cluster has removed this node.
     Removed(NodeId),
     Flush,
     Snapshot(GroupId),
-    /// The disk is nearly full.
+    /// Requests log compaction because the disk is nearly full.
     MakeRoom,
     Operate(Question),
     Persisted(Persisted),
@@ -95,15 +95,15 @@ pub struct GroupStatus {
     pub leader: Option<NodeId>,
     pub term: Term,
     pub members: Members,
-    /// This node leads it and is about to hand over.
+    /// Whether this node is transferring leadership of the group.
     pub transferring: bool,
-    /// A majority would count by these members also if all nodes started again; whoever leads knows.
+    /// Whether a majority would still use `members` after a restart of all nodes. Only meaningful on the leader.
     pub settled: bool,
     /// How many entries of the log each member lacks, if this node leads.
     pub behind: BTreeMap<NodeId, u64>,
 }
 
-/// A question to the driver.
+/// An administrative request for one group.
 pub(crate) struct Question {
     pub(super) group: GroupId,
     pub(super) ask: Ask,
@@ -115,7 +115,7 @@ pub(super) enum Ask {
     Change(MemberChange, oneshot::Sender<Result<(), Refusal>>),
 }
 
-/// Why the log can take nothing more. The node must end: what its disk holds is unknown until it recovers.
+/// A fatal write-ahead log error. The node must stop, because the state on disk is unknown until recovery.
 #[derive(Debug)]
 pub struct LogError(pub StorageError);
 
@@ -134,13 +134,13 @@ impl std::error::Error for LogError {
     }
 }
 
-/// What the log says after each batch.
+/// The log writer's report that a batch is durable.
 pub(crate) struct Persisted {
     /// Groups whose old records keep segments alive: a new snapshot of each lets the log shrink.
     pub pinning: Vec<GroupId>,
 }
 
-/// How the rest of the node talks to its driver. Inputs are taken in order.
+/// A handle for sending inputs to the driver, which processes them in order.
 #[derive(Clone)]
 pub struct DriverHandle {
     pub(super) inputs: mpsc::UnboundedSender<Input>,
@@ -153,32 +153,32 @@ impl DriverHandle {
         (Self { inputs: sender }, DriverInputs(receiver))
     }
 
-    /// Opens a group on this node, with whatever recovery found of it.
+    /// Opens a group on this node, with its recovered state if any.
     pub fn open(&self, group: OpenGroup) {
         self.input(Input::Open(group));
     }
 
-    /// Closes a group and forgets its data.
+    /// Closes a group and deletes its data.
     pub fn close(&self, group: GroupId) {
         self.input(Input::Close(group));
     }
 
-    /// Says that the metadata holds everything that was committed when this node started.
+    /// Notifies the driver that all metadata committed before startup has been applied.
     pub(crate) fn caught_up(&self) {
         self.input(Input::CaughtUp);
     }
 
-    /// Says that this node's cluster is called `cluster`: after the disk of its first leader.
+    /// Sets the cluster id, which is the disk id of the cluster's first leader.
     pub fn named(&self, cluster: DiskId) {
         self.input(Input::Belongs(Some(cluster)));
     }
 
-    /// Says that only programs which know `format` may read this node's log from now on.
+    /// Marks this node's log as readable only by versions that support `format`.
     pub(crate) fn needs(&self, format: u8) {
         self.input(Input::Format(format));
     }
 
-    /// Says that the host has commands to propose.
+    /// Notifies the driver that the host has commands to propose.
     pub fn flush(&self) {
         self.input(Input::Flush);
     }
@@ -193,21 +193,21 @@ impl DriverHandle {
         self.input(Input::Snapshot(group));
     }
 
-    /// Asks for whatever lets the log shrink.
+    /// Asks the driver to take snapshots and free log segments.
     pub(crate) fn make_room(&self) {
         self.input(Input::MakeRoom);
     }
 
-    /// Says that the disk does not do what it must: the node ends.
+    /// Reports a storage failure, which stops the node.
     pub(crate) fn disk_failed(&self, error: StorageError) {
         self.input(Input::LogFailed(LogError(error)));
     }
 
-    /// A driver that has ended takes nothing: the node is about to end too.
+    /// Sends an input to the driver. The input is dropped if the driver has stopped, since the node is then exiting.
     pub(crate) fn input(&self, input: Input) {
         self.inputs.send(input).ok();
     }
 }
 
-/// The driver's end of its handles.
+/// The receiving end of the channel behind [`DriverHandle`].
 pub struct DriverInputs(pub(super) mpsc::UnboundedReceiver<Input>);

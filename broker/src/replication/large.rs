@@ -1,5 +1,7 @@
-//! Messages of many megabytes keep disks and links busy for longer than small ones may take. That must not look like a
-//! stalled disk, a dead leader or a lost command: each time it did, the same megabytes would go out once more.
+//! Extends timeouts for messages of many megabytes.
+//!
+//! A slow transfer must not be mistaken for a stalled disk, a failed leader or a lost command. Each such mistake would
+//! resend the same data.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,28 +13,28 @@ use raft::{
 use super::group::Group;
 use crate::platform::NodeId;
 
-/// What is no larger is as quick as any.
+/// Writes up to this size get no extra time.
 const USUAL_BYTES: usize = 1 << 20;
 
-/// What a slow disk writes in a microsecond.
+/// The assumed write rate of a slow disk.
 const DISK_BYTES: u64 = 16;
 
-/// What a slow network carries to all followers in a microsecond, with their disks.
+/// The assumed rate of replication to all followers over a slow network, including their disk writes.
 const CLUSTER_BYTES: u64 = 4;
 
-/// How much longer than usual it may take to write so many bytes.
+/// Returns the extra time allowed for writing `bytes` to disk.
 pub(super) fn to_write(bytes: usize) -> Duration {
     Duration::from_micros(bytes.saturating_sub(USUAL_BYTES) as u64 / DISK_BYTES)
 }
 
-/// How much longer than usual it may take to commit so many bytes.
+/// Returns the extra time allowed for committing `bytes`.
 pub(crate) fn to_commit(bytes: usize) -> Duration {
     Duration::from_micros(bytes.saturating_sub(USUAL_BYTES) as u64 / CLUSTER_BYTES)
 }
 
 impl Group {
-    /// Large frames from these peers are on their way. If one of them leads, its heartbeats wait behind that: so this
-    /// node takes what has come of it for one, and answers as it would.
+    /// Treats a partly received large frame from the leader as a heartbeat, and responds to it. The real heartbeats are
+    /// queued behind that frame.
     pub(super) fn hear_of(&mut self, own: NodeId, moving: &BTreeSet<NodeId>) {
         let raft = &mut self.node.raft;
         if raft.state == StateRole::Leader || !moving.contains(&NodeId(raft.leader_id)) || self.probation.is_some() {

@@ -1,11 +1,12 @@
-//! Streams between nodes: one that this node dials for each peer, to send on, and those that peers dial, to read from.
+//! Connections between nodes. A node sends on one outgoing connection per peer, and receives on connections that peers
+//! open.
 //!
-//! Messages are dropped while a peer is away or its queue is full. That is sound: Raft takes the network for lossy and
-//! repeats itself, and sessions resend their commands until they see them applied.
+//! Messages are dropped while a peer is disconnected or its send queue is full. This is safe: Raft tolerates message
+//! loss, and sessions resend commands until they are applied.
 //!
-//! A stream that is cut may look alive for long. So the dialling end asks for a sign of life twice a second, and dials
-//! anew after two seconds without one; the accepting end gives up a silent stream too. Both count their own timer's
-//! ticks rather than time, so that a node that was paused does not mistake its own sleep for its peers' silence.
+//! A broken connection can appear open for a long time. So the connecting side pings twice a second and reconnects
+//! after two seconds without a reply. The accepting side also closes idle connections. Both count timer ticks instead
+//! of elapsed time, so a paused node does not time out its peers when it resumes.
 
 mod disks;
 mod former;
@@ -45,19 +46,19 @@ use crate::{
 
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Pings without an answer after which the dialling end gives a stream up: two seconds.
+/// An outgoing connection is closed after this many unanswered pings (two seconds).
 const UNANSWERED_PINGS_MAX: u32 = 4;
 
-/// Intervals without a frame after which the accepting end gives a stream up: five seconds.
+/// An incoming connection is closed after this many ping intervals without a frame (five seconds).
 const SILENT_INTERVALS_MAX: u32 = 10;
 
-/// What a node has been silent for whose process has ended, in intervals: nobody has to wait until it is sure.
+/// The silence count assigned to a peer whose process has exited, so that timeouts expire immediately.
 const FOREVER: u32 = u32::MAX;
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// So many strangers are told apart in the log.
+/// The maximum number of distinct connection warnings that are logged.
 const STRANGERS_MAX: usize = 1000;
 
 /// All links of a node.
@@ -65,53 +66,53 @@ const STRANGERS_MAX: usize = 1000;
 pub struct Links {
     node: NodeId,
     cluster: u64,
-    /// Where this node awaits the others, as they see it.
+    /// The address that this node advertises to peers.
     address: Rc<str>,
     peers: Rc<RefCell<BTreeMap<NodeId, Rc<Peer>>>>,
-    /// Nodes that must never come back.
+    /// Nodes that were removed from the cluster and may not reconnect.
     dismissed: Rc<RefCell<BTreeSet<NodeId>>>,
-    /// What was said of strangers, who come again and again.
+    /// Warnings already logged, so that repeated connection attempts do not flood the log.
     told: Rc<RefCell<BTreeSet<String>>>,
-    /// Nodes that belong to another cluster of the same founders.
+    /// Nodes that belong to a different cluster with the same founders.
     foreign: Rc<RefCell<BTreeSet<NodeId>>>,
-    /// See [`Self::take_veto`].
+    /// See [`Self::take_older_cluster_member`].
     veto: Rc<Cell<Option<NodeId>>>,
-    /// The driver fills it in, before there is any stream.
+    /// The bootstrap state. The driver initializes it before any connection opens.
     founding: Rc<RefCell<Founding>>,
-    /// What a node must understand to take part: see [`crate::level`].
+    /// The minimum feature level required of peers. See [`crate::level`].
     level: Rc<Cell<u32>>,
     /// This node's disk is nearly full.
     disk_is_low: Rc<Cell<bool>>,
     disk_report: Rc<Cell<Option<DiskReport>>>,
-    /// Another node's disk is, or no longer is.
+    /// Notified when a peer's disk alarm or disk report changes.
     disks_changed: Rc<Notify>,
     starts: Rc<starts::Starts>,
 }
 
 struct Peer {
-    /// Where it was reached last, or is tried next.
+    /// The address at which the peer was last reached, or which is tried next.
     address: RefCell<Rc<str>>,
-    /// Where else it may be: it says so itself, or this node was told so.
+    /// Another address to try, either advertised by the peer or configured on this node.
     elsewhere: RefCell<Option<Rc<str>>>,
     queue: RefCell<SendQueue>,
     ready: Notify,
-    /// Intervals of [`PING_INTERVAL`] since anything was heard from the peer.
+    /// The number of [`PING_INTERVAL`]s since the last frame from the peer.
     silent: Cell<u32>,
-    /// Streams that the peer has dialled and that are open.
+    /// The number of open incoming connections from the peer.
     heard_on: Cell<u32>,
-    /// What it understands, once it has said so.
+    /// The peer's feature level, known after the first handshake.
     level: Cell<Option<u32>>,
-    /// Its disk is nearly full.
+    /// Whether the peer has reported a nearly full disk.
     disk_is_low: Cell<bool>,
     disk_report: Cell<Option<DiskReport>>,
-    /// Whether it has been there since its process was last known to have ended.
+    /// Whether the peer has connected since its last known exit.
     was_there: Cell<bool>,
-    /// It has dialled, or hung up: a good moment to dial it.
+    /// Notified when the peer opens or closes a connection, which cuts the reconnect backoff short.
     moved: Notify,
     dialling: RefCell<Option<AbortHandle>>,
 }
 
-/// An open stream that a peer has dialled.
+/// A guard that counts one open incoming connection from a peer.
 struct Heard(Rc<Peer>);
 
 impl Heard {
@@ -131,8 +132,8 @@ impl Drop for Heard {
 }
 
 impl Links {
-    /// Links of `node`, which others reach at `address`, to nobody yet. `cluster` is a fingerprint of those who
-    /// founded the cluster.
+    /// Creates the links of `node`, with no peers yet. `address` is its advertised address, and `cluster` is a
+    /// fingerprint of the founders.
     pub fn new(node: NodeId, address: &str, cluster: u64) -> Self {
         let founding = Rc::new(RefCell::new(Founding::new(node, DiskId(0), &[], &BTreeMap::new(), None)));
         Self {
@@ -157,12 +158,13 @@ impl Links {
         Rc::clone(&self.founding)
     }
 
-    /// What `peer` understands, if it has said so since this node started: see [`crate::level`].
+    /// Returns the peer's feature level ([`crate::level`]), or `None` if there has been no handshake since this node
+    /// started.
     pub(crate) fn level(&self, peer: NodeId) -> Option<u32> {
         self.peers.borrow().get(&peer)?.level.get()
     }
 
-    /// The cluster has something that older nodes than those of `level` would misunderstand.
+    /// Raises the minimum feature level required of peers.
     pub(crate) fn require(&self, level: u32) {
         self.level.set(self.level.get().max(level));
     }
@@ -171,13 +173,13 @@ impl Links {
         self.level.get()
     }
 
-    /// This node's disk.
+    /// Returns this node's disk id.
     pub(crate) fn disk(&self) -> DiskId {
         self.founding.borrow().disk()
     }
 
-    /// How long nothing was heard from `peer`, in steps of half a second of this node's own timers. For ever, if its
-    /// process has ended, or it was dismissed.
+    /// Returns the time since the last frame from `peer`, counted in half-second ticks of this node. The result is
+    /// effectively infinite if the peer has exited or was removed.
     pub fn silence(&self, peer: NodeId) -> Duration {
         if self.dismissed.borrow().contains(&peer) {
             return Duration::MAX;
@@ -185,8 +187,8 @@ impl Links {
         self.peers.borrow().get(&peer).map_or(Duration::ZERO, |peer| PING_INTERVAL * peer.silent.get())
     }
 
-    /// Takes `peer` for one of the cluster that awaits this node at `address`: dials it, and keeps dialling. One that
-    /// is known stays as it is known.
+    /// Adds `peer` and starts a task that keeps a connection open to `address`. Does nothing if the peer is already
+    /// known.
     pub fn admit<P: Platform>(&self, platform: &P, driver: &DriverHandle, peer: NodeId, address: &str) {
         let known = self.peers.borrow().contains_key(&peer) || self.dismissed.borrow().contains(&peer);
         if peer == self.node || known {
@@ -214,12 +216,12 @@ impl Links {
         *entry.dialling.borrow_mut() = Some(task);
     }
 
-    /// Where a node was reached last, or is tried now.
+    /// Returns the address currently used to connect to `peer`.
     pub(crate) fn address(&self, peer: NodeId) -> Option<String> {
         self.peers.borrow().get(&peer).map(|peer| peer.address.borrow().to_string())
     }
 
-    /// Watches for silence.
+    /// Starts the task that measures each peer's silence and logs unresponsive peers.
     pub fn run<P: Platform>(&self, platform: &P) {
         let (links, platform_) = (self.clone(), platform.clone());
         platform.spawn("link-silence", async move {
@@ -240,7 +242,7 @@ impl Links {
         });
     }
 
-    /// Takes the streams that peers dial, and hands those of operators to `desk`, with the request that came first.
+    /// Accepts connections from peers. Admin connections are passed to `on_admin` with their first request.
     pub async fn serve<P: Platform>(
         self,
         platform: P,
@@ -253,7 +255,10 @@ impl Links {
             match listener.accept().await {
                 Ok((stream, address)) => {
                     let Some(seat) = strangers.take() else {
-                        self.warn(format!("{} others who connect have not said who they are", strangers.most));
+                        self.warn(format!(
+                            "refused a peer connection: {} connections are already waiting for a handshake",
+                            strangers.most
+                        ));
                         continue;
                     };
                     let (links, platform_, driver) = (self.clone(), platform.clone(), driver.clone());
@@ -261,7 +266,7 @@ impl Links {
                     platform.spawn("link-in", async move {
                         match links.take_stream(&platform_, (stream, seat), &driver, desk).await {
                             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                                // It comes from another port each time.
+                                // Omit the port, which changes on every attempt and would defeat deduplication.
                                 let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
                                 links.warn(format!("refused {host}: {error}"));
                             }
@@ -288,7 +293,7 @@ impl Links {
         true
     }
 
-    /// Drops the group's entries, snapshots and proposals that still wait: they belong to a leadership that is over.
+    /// Drops the group's queued entries, snapshots and proposals after a leader change.
     pub(crate) fn forget(&self, group: GroupId) {
         for peer in self.peers.borrow().values() {
             peer.queue.borrow_mut().forget(group);
@@ -311,7 +316,8 @@ impl Links {
                     if platform.sabotaged(Sabotage::LinkNotRedialled) {
                         return;
                     }
-                    // Whether its process has ended is known at once. Who hangs up again and again is given time.
+                    // Reconnect immediately to find out whether the peer has exited. Back off if the connection was
+                    // short-lived.
                     just_there = platform.now().saturating_sub(since) > BACKOFF_MIN;
                     if just_there {
                         continue;
@@ -322,7 +328,7 @@ impl Links {
                 }
                 Err(error) => {
                     tracing::debug!(peer = %to, %error, "cannot connect");
-                    // It may also end before this node has found it again after its last start.
+                    // The peer may also restart and exit again before this node has reconnected to it.
                     let was_there = just_there || peer.was_there.get() && peer.heard_on.get() == 0;
                     if was_there && is_end_of_process(&error) {
                         peer.was_there.set(false);
@@ -336,7 +342,7 @@ impl Links {
             }
             just_there = false;
             platform.sleep(BACKOFF_MIN).await;
-            // Up to a quarter more or less, so that two nodes do not keep missing each other.
+            // Add 25% jitter in either direction, so that two nodes do not retry in lockstep.
             let jitter = 768 + platform.random() % 512;
             tokio::select! {
                 biased;
@@ -356,14 +362,14 @@ impl Links {
     ) -> io::Result<P::Stream> {
         let greet = async {
             let (stream, answer) = self.greet(platform, address, Some(to)).await?;
-            // The answer says that the hello was accepted.
+            // A `Hello` in reply means that the peer accepted the handshake.
             match answer {
                 Frame::Hello(hello) => self.check(&hello, Some(to), driver).map(|_| stream),
                 Frame::Removed => {
                     driver.input(Input::Removed(to));
                     Err(io::Error::new(io::ErrorKind::PermissionDenied, "this node was removed from its cluster"))
                 }
-                _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the peer does not say hello")),
+                _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the peer sent an invalid handshake reply")),
             }
         };
         tokio::select! {
@@ -373,7 +379,7 @@ impl Links {
         }
     }
 
-    /// Connects to a node and says hello; the stream, and what the node says to that.
+    /// Connects to `address` and sends a `Hello`. Returns the stream and the reply.
     async fn greet<P: Platform>(
         &self,
         platform: &P,
@@ -401,7 +407,8 @@ impl Links {
         })
     }
 
-    /// Whether that is a node to talk to. Whoever knows of a cluster that this one has forgotten says so here.
+    /// Validates a peer's handshake and records its feature level and address. A node with an empty disk learns of its
+    /// existing cluster here.
     fn check(&self, hello: &Hello, expected: Option<NodeId>, driver: &DriverHandle) -> io::Result<NodeId> {
         let kinship = self.founding.borrow().kinship(hello.belongs);
         if kinship == Kinship::Foreign && hello.cluster == self.cluster {
@@ -410,15 +417,15 @@ impl Links {
         let refusal = if hello.version != WIRE_VERSION {
             format!("{} speaks version {} of the protocol between nodes, not {WIRE_VERSION}", hello.node, hello.version)
         } else if hello.level < self.level.get() {
-            format!("{} is an older Warren than its cluster needs by now: start it as a newer one", hello.node)
+            format!("{} is an older Warren than its cluster needs: upgrade it", hello.node)
         } else if hello.cluster != self.cluster {
-            format!("{} is of a cluster that others founded", hello.node)
+            format!("{} belongs to a cluster with different founders", hello.node)
         } else if !self.peers.borrow().contains_key(&hello.node) || expected.is_some_and(|node| node != hello.node) {
-            format!("{} is not the peer that belongs here", hello.node)
+            format!("{} is not the node expected at this address", hello.node)
         } else if kinship == Kinship::Foreign {
             self.foreign.borrow_mut().insert(hello.node);
             format!(
-                "{} and {} belong to two clusters of the same founders: one of them began anew on an empty disk. Stop the \
+                "{} and {} belong to two clusters of the same founders: one of them was bootstrapped on an empty disk. Stop the \
                  nodes of the newer one, empty their data folders and start them again, and they join the older one",
                 hello.node, self.node
             )
@@ -442,7 +449,7 @@ impl Links {
         Err(io::Error::new(io::ErrorKind::InvalidData, refusal))
     }
 
-    /// Logs what is wrong once, however often it happens.
+    /// Logs a warning, unless the same text was logged before.
     fn warn(&self, text: String) {
         let mut told = self.told.borrow_mut();
         if told.len() < STRANGERS_MAX && told.insert(text.clone()) {
@@ -450,7 +457,7 @@ impl Links {
         }
     }
 
-    /// Sends what is queued for `to` until the stream fails or falls silent; says why it ended.
+    /// Sends queued frames to `to` until the connection fails or times out, and returns the error.
     async fn feed<P: Platform>(
         &self,
         platform: &P,
@@ -477,15 +484,15 @@ impl Links {
         while unanswered.get() < UNANSWERED_PINGS_MAX {
             unanswered.set(unanswered.get() + 1);
             if platform.chance(Chaos::LinkCut) {
-                return io::Error::new(io::ErrorKind::ConnectionAborted, "hung up by chance");
+                return io::Error::new(io::ErrorKind::ConnectionAborted, "closed by a chaos point");
             }
             self.send(to, &self.ping_frame());
             platform.sleep(PING_INTERVAL).await;
         }
-        io::Error::new(io::ErrorKind::TimedOut, "the peer is silent")
+        io::Error::new(io::ErrorKind::TimedOut, "the peer timed out")
     }
 
-    /// Finds out who has dialled.
+    /// Reads the first frame of an incoming connection, and handles it as a peer or admin connection.
     async fn take_stream<P: Platform>(
         &self,
         platform: &P,
@@ -505,11 +512,11 @@ impl Links {
                 desk(stream, payload);
                 Ok(())
             }
-            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "who dials does not say hello")),
+            _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the connection did not start with a handshake")),
         }
     }
 
-    /// Reads what a peer sends on a stream that it dialled.
+    /// Completes the handshake on an incoming connection and passes the peer's frames to the driver.
     async fn read_from_peer<P: Platform>(
         &self,
         platform: &P,
@@ -531,7 +538,8 @@ impl Links {
                 answer(Frame::Removed).await?;
                 return writer.lock().await.shutdown().await;
             }
-            // Somebody unknown may have joined while this node was away, and lead what would tell it so.
+            // Accept an unknown node. It may have joined while this node was down, and may now lead the metadata group
+            // that records the join.
             if hello.version == WIRE_VERSION && hello.cluster == self.cluster {
                 self.admit(platform, driver, hello.node, &hello.address);
             }
@@ -548,7 +556,12 @@ impl Links {
                 silent.set(0);
                 match self.peers.borrow().get(&from) {
                     Some(peer) => peer.silent.set(0),
-                    None => return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the peer was dismissed")),
+                    None => {
+                        return Err(io::Error::new(
+                            io::ErrorKind::ConnectionAborted,
+                            "the peer was removed from the cluster",
+                        ));
+                    }
                 }
                 match frame {
                     Frame::Raft { group, message } => driver.input(Input::Peer { from, group, message }),
@@ -567,12 +580,13 @@ impl Links {
                         answer(Frame::Pong).await?;
                     }
                     Frame::Hello(_) | Frame::Pong | Frame::Removed | Frame::Operator { .. } => {
-                        return Err(io::Error::new(io::ErrorKind::InvalidData, "a frame out of place"));
+                        return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected frame type"));
                     }
                 }
             }
         };
-        // The peer's pings wait behind a large frame, which its own buffers may have taken as a whole.
+        // Send pongs while a large frame arrives. The peer's pings are queued behind the frame, and its socket buffers
+        // may hide the progress from it.
         let live = async {
             loop {
                 part.notified().await;
@@ -591,12 +605,12 @@ impl Links {
             biased;
             ended = read => ended,
             error = live => Err(error),
-            () = silence => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer is silent")),
+            () = silence => Err(io::Error::new(io::ErrorKind::TimedOut, "the peer timed out")),
         }
     }
 }
 
-/// Whether a dial failed because nobody listens there, or whoever does is about to end: it hangs up without a word.
+/// Returns whether a connect error shows that the peer's process has exited or is exiting.
 fn is_end_of_process(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionRefused | ConnectionReset | UnexpectedEof)

@@ -1,7 +1,7 @@
-//! A group's log in memory, as Raft reads it. What makes it durable is the write-ahead log, one step behind.
+//! The in-memory log of a group, which Raft reads. The write-ahead log makes it durable.
 //!
-//! Entries join here when Raft hands them over, before they are synced: Raft itself keeps count of what is persisted
-//! and neither acknowledges nor applies beyond that. A crash loses this copy and recovery rebuilds it from disk.
+//! Entries are added here before they are synced. Raft tracks the persisted index, and neither acknowledges nor applies
+//! entries beyond it. After a crash, recovery rebuilds this log from disk.
 
 use std::collections::VecDeque;
 
@@ -15,21 +15,21 @@ use crate::{
     storage::{Members, RecoveredGroup, Snapshot},
 };
 
-/// What an entry weighs beside its data when messages are cut to size, in bytes.
+/// The bytes added to each entry's data size when limiting the size of a Raft message.
 const ENTRY_OVERHEAD_BYTES: u64 = 24;
 
-/// The memory that entries behind a snapshot may take, in bytes.
+/// The maximum bytes of entries kept in memory although a snapshot covers them.
 const TAIL_BYTES_MAX: u64 = 8 << 20;
 
 pub(crate) struct GroupLog {
     hard_state: HardState,
     members: Members,
-    /// The newest snapshot, for followers that are further behind than `entries` reach.
+    /// The latest snapshot, for followers that need entries older than `entries`.
     snapshot: Option<Snapshot>,
-    /// Index and term of what comes right before `entries`: at or before the snapshot's index.
+    /// The index and term of the entry just before `entries`. The index is at most that of the snapshot.
     before: (u64, u64),
     entries: VecDeque<Entry>,
-    /// Of their data.
+    /// The total data size of `entries`.
     bytes: u64,
 }
 
@@ -38,7 +38,7 @@ fn bytes_of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> u64 {
 }
 
 impl GroupLog {
-    /// The log as recovery found it; `members` counts where no snapshot names the members.
+    /// Builds the log from recovered state. `members` is used if there is no snapshot.
     pub(crate) fn new(members: Members, recovered: Option<RecoveredGroup>) -> Self {
         let Some(recovered) = recovered else {
             let (hard_state, entries) = (HardState::default(), VecDeque::new());
@@ -56,12 +56,12 @@ impl GroupLog {
         Self { hard_state, members, snapshot: recovered.snapshot, before, bytes: bytes_of(&entries), entries }
     }
 
-    /// Those that count at the applied index.
+    /// Returns the membership in effect at the applied index.
     pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
-    /// A change of members was applied.
+    /// Sets the membership after a change is applied.
     pub(crate) fn count_by(&mut self, members: Members) {
         self.members = members;
     }
@@ -70,7 +70,7 @@ impl GroupLog {
         self.hard_state = hard_state;
     }
 
-    /// Adds `entries`, replacing whatever the log had at and after the first of them.
+    /// Appends `entries`, replacing any existing entries from their first index on.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         assert!(first.index > self.before.0, "an entry at {} would replace compacted ones", first.index);
@@ -91,14 +91,14 @@ impl GroupLog {
         self.snapshot = Some(snapshot);
     }
 
-    /// Keeps `snapshot` in place of the entries that it covers, except the last `tail` of those (fewer if they are
-    /// large), which spare a slow follower the snapshot.
+    /// Stores `snapshot` and drops the entries that it covers, except the last `tail` (fewer if they are large). The
+    /// tail lets a slow follower catch up without the snapshot.
     pub(crate) fn compact(&mut self, snapshot: Snapshot, tail: u64) {
         self.snapshot = Some(snapshot);
         self.cut_tail(tail, TAIL_BYTES_MAX);
     }
 
-    /// Of the entries that the snapshot covers, keeps the last `tail`, as far as they have no more than `bytes_max`.
+    /// Drops the entries covered by the snapshot, keeping at most the last `tail` entries and `bytes_max` bytes.
     pub(crate) fn cut_tail(&mut self, tail: u64, bytes_max: u64) {
         let Some(snapshot) = &self.snapshot else { return };
         let covered = self.entries.partition_point(|entry| entry.index <= snapshot.index.0);
@@ -119,7 +119,7 @@ impl GroupLog {
         }
     }
 
-    /// What the entries hold.
+    /// Returns the total data size of the entries in memory.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -128,7 +128,7 @@ impl GroupLog {
         self.snapshot.as_ref().map_or(0, |snapshot| snapshot.data.len() as u64)
     }
 
-    /// See [`Self::compact`], which must follow.
+    /// Frees the current snapshot. The caller must then call [`Self::compact`].
     pub(crate) fn drop_snapshot(&mut self) {
         self.snapshot = None;
     }

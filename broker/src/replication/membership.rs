@@ -1,14 +1,14 @@
-//! A group's members change through its own log, one at a time.
+//! Single-server membership changes, replicated through the group's own log.
 //!
-//! A change is an entry like any other; each replica counts by the new members from the moment it applies it. That is
-//! safe as long as a majority before and a majority after have a node in common, which one voter more or less
-//! guarantees, and as long as nobody begins a change before the one before is applied (Ongaro, "Consensus: Bridging
-//! Theory and Practice", 4.1). A leader that is new must have committed an entry of its own term first: an unfinished
-//! change of a leader before it may still be out there (Ongaro, "bug in single-server membership changes", 2015).
+//! Each replica uses the new membership from the moment it applies the change. This is safe under two conditions
+//! (Ongaro, "Consensus: Bridging Theory and Practice", 4.1). The old and new majorities must overlap, which changing
+//! one voter guarantees. And a change must not start until the previous one is applied. A new leader must also first
+//! commit an entry of its current term, because an earlier leader may have left an unfinished change (Ongaro, "bug in
+//! single-server membership changes", 2015).
 //!
-//! A replica that restarts counts by the members of its snapshot, or by those the group was founded with, and applies
-//! the changes behind it again. It does not stand for election while it knows of committed changes that it has not
-//! applied; its commit index is written no later than the entries it came with, so it does know.
+//! After a restart, a replica starts from the membership in its snapshot, or the initial one, and reapplies later
+//! changes. It does not campaign while it has committed changes left to apply. It knows of them because a commit index
+//! is written no later than the entries that it arrived with.
 
 use std::{
     fmt,
@@ -22,24 +22,24 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::{platform::NodeId, storage::Members};
 
-/// What a node is to a group from now on.
+/// A node's new role in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberChange {
     Voter(NodeId),
-    /// It has a replica and no vote.
+    /// The node has a replica but does not vote.
     Learner(NodeId),
-    /// It has no replica.
+    /// The node is removed from the group.
     Gone(NodeId),
 }
 
-/// Why a group does not do what an operator asks of it.
+/// The reason why a leadership transfer or membership change was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// This node has no such group.
     NoGroup,
-    /// Another node leads, or nobody does.
+    /// This node is not the group's leader.
     NotLeader,
-    /// The leader is so new that it does not know yet what is committed.
+    /// The leader has not yet committed an entry in its term.
     Unsettled,
     /// Another change, or a transfer, is under way.
     Busy,
@@ -49,22 +49,22 @@ pub enum Refusal {
     LeadsAlready(NodeId),
     VotesAlready(NodeId),
     FollowsAlready(NodeId),
-    /// Without it nobody votes.
+    /// The node is the group's only voter.
     LastVoter(NodeId),
-    /// Without it, too few of the voters that are left answer the leader and are past their probation.
+    /// Without the node, no majority of the remaining voters would be reachable and past probation.
     NoMajorityWithout(NodeId),
-    /// The replica lacks so many entries, or is silent: with its vote the group could do less than without.
+    /// The replica lags by `entries`. Relying on it would reduce the group's availability.
     Behind {
         node: NodeId,
         entries: u64,
     },
     Silent(NodeId),
-    /// Its disk is new to the group, and would not count there after a restart.
+    /// The node has a new disk, and the end of its probation is not yet durable.
     OnProbation(NodeId),
 }
 
 impl Refusal {
-    /// Whether the same may be granted a moment later, here or elsewhere.
+    /// Returns whether the refusal is temporary, so that a retry on this or another node may succeed.
     pub fn passes(self) -> bool {
         matches!(
             self,
@@ -109,7 +109,7 @@ impl MemberChange {
         }
     }
 
-    /// Why an operator cannot change `members` so.
+    /// Returns the reason why this change is invalid for `members`, if any.
     pub(crate) fn refusal(self, members: &Members) -> Option<Refusal> {
         let node = self.node();
         let (votes, follows) = (members.voters.contains(&node), members.learners.contains(&node));
@@ -122,7 +122,7 @@ impl MemberChange {
         }
     }
 
-    /// As Raft takes it.
+    /// Converts the change to Raft's representation.
     pub(crate) fn to_raft(self) -> ConfChangeV2 {
         let kind = match self {
             Self::Voter(_) => ConfChangeType::AddNode,
@@ -133,13 +133,13 @@ impl MemberChange {
         ConfChangeV2 { changes: vec![single].into(), ..Default::default() }
     }
 
-    /// The change that an entry holds, as Raft has it in memory; `None` if it holds a command.
+    /// Returns the membership change in a Raft entry, or `None` if the entry is a command.
     pub(crate) fn of_entry(entry: &Entry) -> Option<Self> {
         (entry.entry_type != EntryType::EntryNormal).then(|| Self::decode(&entry.data)).flatten()
     }
 
-    /// What [`Self::encode`] made, or Raft, when the change was proposed in this process: no byte of a peer or of the
-    /// disk gets here.
+    /// Decodes protobuf data produced in this process by [`Self::encode`] or by Raft. Bytes from peers or the disk
+    /// never reach this parser.
     fn decode(data: &[u8]) -> Option<Self> {
         let change = ConfChangeV2::parse_from_bytes(data).ok()?;
         let [single] = change.get_changes() else { return None };
@@ -151,13 +151,13 @@ impl MemberChange {
         }
     }
 
-    /// The data of an entry, as Raft has it in memory.
+    /// Encodes the change as the protobuf data of an in-memory Raft entry.
     pub(crate) fn encode(self) -> Vec<u8> {
         self.to_raft().write_to_bytes().expect("a change in memory always encodes")
     }
 }
 
-/// A hash of what a replica is at one point of its log: of the state machine, and of the members that count.
+/// Combines a state machine's hash with the group's membership, for comparing replicas at one log index.
 pub(crate) fn replica_hash(state: u64, members: &Members) -> u64 {
     let mut hasher = Xxh3Default::new();
     (state, &members.voters, &members.learners).hash(&mut hasher);

@@ -1,25 +1,25 @@
-//! How the logs of all groups together stay within the node's memory.
+//! Limits the total memory used by the logs of all groups.
 //!
-//! Each group bounds its own log, but there may be thousands of groups. So when their applied entries take too much,
-//! one group after the other takes a snapshot and forgets the older half of them. A busy queue keeps more than an idle
-//! one that way, and a follower that is only a little late still needs no snapshot.
+//! Each group limits its own log, but there may be thousands of groups. When their applied entries exceed the limit,
+//! groups take turns to snapshot and drop the older half. A busy queue thus keeps more entries than an idle one, and a
+//! slightly lagging follower still needs no snapshot.
 
 use crate::{
     platform::{GroupId, Platform},
     replication::{driver::Driver, group::Group, host::Host},
 };
 
-/// However little memory there is, the logs may take as much as so many logs that are due for a snapshot.
+/// The memory limit for all logs is at least this multiple of one group's compaction threshold.
 const LOGS_MIN: u64 = 4;
 
-/// A group that has less than this part of an even share is not worth a snapshot.
+/// A group that uses less than 1/N of an equal share of the limit is not trimmed.
 const SHARE_PART: u64 = 4;
 
-/// Once the snapshots of one tick have so many bytes, the other groups wait for the next: publishers wait meanwhile.
+/// Trimming stops for the tick after this many bytes of snapshots, because taking snapshots delays publishers.
 const SNAPSHOT_BYTES_PER_TICK: u64 = 8 << 20;
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// To be called at each tick.
+    /// Trims logs in round-robin order until they fit the memory limit. Called on every tick.
     pub(super) fn bound_logs(&mut self) {
         let most = self.host.memory_for_logs().max(self.config.compaction.bytes.saturating_mul(LOGS_MIN));
         if self.log_bytes <= most {
@@ -37,7 +37,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             }
             let group = &self.groups[&id];
             let (before, grown) = (applied_bytes(group), group.has_grown());
-            // The snapshot of a queue that was emptied since has messages that nobody needs.
+            // Count the old snapshot too: it may contain messages that have since been consumed.
             let outdated = if grown { group.node.store().snapshot_bytes() } else { 0 };
             if before + outdated < least || !group.can_compact() {
                 continue;
@@ -62,7 +62,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 }
 
-/// What is not applied cannot be forgotten. Its publishers' nodes bound it.
+/// Returns the bytes of applied entries in memory. Unapplied entries cannot be trimmed, and are limited by the
+/// publishing nodes.
 fn applied_bytes(group: &Group) -> u64 {
     group.node.store().bytes() - group.unapplied().map(|entry| entry.data.len() as u64).sum::<u64>()
 }

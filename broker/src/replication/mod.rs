@@ -1,13 +1,11 @@
-//! The Raft groups of a node: one driver steps them all, one write-ahead log makes them durable, one link per peer
-//! carries their messages.
+//! Runs a node's Raft groups with one driver, one shared write-ahead log and one link per peer.
 //!
-//! The driver is a loop over inputs: messages of peers, commands to propose, ticks, finished syncs. After each round
-//! it collects what every group has to write, hands all of it to the log as one write with one sync (group commit),
-//! and only after that sync sends the messages that promise it, and counts it as persisted. While a sync is in
-//! flight the loop goes on and gathers the next batch; it never starts a second one.
+//! The driver loops over peer messages, proposals, ticks and fsync completions. After each round it writes the records
+//! of all groups with a single fsync (group commit). Only after that fsync does it mark the records as persisted and
+//! send the messages that depend on them. At most one fsync is in flight, and the loop collects the next batch in the
+//! meantime.
 //!
-//! What replication knows nothing of: what a command means. It hands committed commands to a [`Host`] in log order,
-//! on every replica.
+//! Commands are opaque to this module. Every replica passes committed commands to a [`Host`] in log order.
 
 mod apply;
 mod batches;

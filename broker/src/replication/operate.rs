@@ -1,6 +1,6 @@
-//! What an operator may ask of a group: who its members are, another leader, a voter more or less.
+//! Administrative requests for a group: status, leadership transfer and membership changes.
 //!
-//! The driver begins what it is asked for and answers at once; whether it came about shows in the group later.
+//! The driver replies as soon as it has started an operation. The caller must check the group's status for the result.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,35 +20,36 @@ use crate::{
     storage::Members,
 };
 
-/// A replica that lacks no more entries than this is caught up: it will have them before it is asked to vote.
+/// A replica that lags by at most this many entries counts as caught up. It will have them before its vote is needed.
 const LAG_MAX: u64 = 64;
 
-/// A node that is silent for longer is not counted on.
+/// A node counts as unreachable after this long without a message.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 impl DriverHandle {
-    /// The group as this node knows it, if it has it.
+    /// Returns the local status of the group, or `None` if it is not open on this node.
     pub async fn status(&self, group: GroupId) -> Option<GroupStatus> {
         let (answer, answered) = oneshot::channel();
         self.input(Input::Operate(Question { group, ask: Ask::Status(answer) }));
-        // A driver that has ended answers nothing: the node is about to end too.
+        // There is no reply if the driver has stopped, in which case the node is exiting.
         answered.await.ok().flatten()
     }
 
-    /// Lets `to` take the leadership of the group over from this node.
+    /// Starts transferring leadership of the group from this node to `to`. The transfer is abandoned if it does not
+    /// finish within an election timeout.
     ///
     /// # Errors
-    /// Why not. Granted, it may still fail: the leader goes on if `to` has not taken over within an election timeout.
+    /// Returns the reason if the transfer cannot start.
     pub async fn transfer_leader(&self, group: GroupId, to: NodeId) -> Result<(), Refusal> {
         let (answer, answered) = oneshot::channel();
         self.input(Input::Operate(Question { group, ask: Ask::Transfer(to, answer) }));
         answered.await.unwrap_or(Err(Refusal::NoGroup))
     }
 
-    /// Begins a change of the group's members, which this node must lead.
+    /// Proposes a membership change in a group that this node leads. The proposal can still be lost in a leader change.
     ///
     /// # Errors
-    /// Why not. Granted, the change may still be lost with this leader.
+    /// Returns the reason if the change cannot be proposed.
     pub async fn change_members(&self, group: GroupId, change: MemberChange) -> Result<(), Refusal> {
         let (answer, answered) = oneshot::channel();
         self.input(Input::Operate(Question { group, ask: Ask::Change(change, answer) }));
@@ -57,7 +58,7 @@ impl DriverHandle {
 }
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Who asks may have stopped waiting.
+    /// Handles an administrative request. The reply is dropped if the caller has stopped waiting.
     pub(super) fn operate(&mut self, Question { group: id, ask }: Question) {
         let links = self.links.clone();
         let heard = |node| heard_lately(&links, node);
@@ -67,7 +68,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let group = self.groups.get_mut(&id);
         match ask {
             Ask::Status(answer) => {
-                // A hibernating group that waits for its turn to wake still names the leader that it has lost.
+                // A hibernating group may still record an unreachable leader until it is woken.
                 let status = group.map(|group| {
                     let status = group.status();
                     let leader = status.leader.filter(|leader| !group.hibernates() || self.contacts.reaches(*leader));
@@ -90,7 +91,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Counts by the members that a committed change leaves, from this entry on.
+    /// Applies a committed membership change, which takes effect at `index`.
     pub(super) fn apply_change(&mut self, id: GroupId, index: u64, change: MemberChange) {
         let group = self.groups.get_mut(&id).expect("a group is closed between rounds only");
         if self.platform.sabotaged(Sabotage::ForgetMembership) && index <= group.recovered_last {
@@ -101,7 +102,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         group.apply_change(change);
         tracing::info!(group = %id, ?change, "changed the members");
         if joins && !self.platform.sabotaged(Sabotage::NewcomerUnnamed) {
-            // Whoever is new takes no snapshot that does not have it among the members.
+            // Take a new snapshot, because a new member rejects any snapshot that does not list it.
             self.outdated.insert(id);
         }
         self.tell_members(id, LogIndex(index), self.groups[&id].members());
@@ -121,7 +122,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 }
 
-/// Whether a node is there. Raft's own note of it is wiped at each check of the quorum, and so is often out of date.
+/// Returns whether `node` has sent a frame within [`SILENCE_MAX`]. Raft's own activity flag is unreliable for this,
+/// because every quorum check clears it.
 pub(crate) fn heard_lately(links: &Links, node: NodeId) -> bool {
     links.silence(node) <= SILENCE_MAX
 }
@@ -133,7 +135,7 @@ impl Group {
 
     fn status(&self) -> GroupStatus {
         let raft = &self.node.raft;
-        // Whoever has no vote never stands for election, and goes on believing in a leader that is gone.
+        // A learner never campaigns, so it keeps the id of a failed leader indefinitely.
         let silent = !self.leads() && raft.election_elapsed > 2 * raft.election_timeout();
         GroupStatus {
             leader: self.election.leader().filter(|_| !silent),
@@ -174,7 +176,7 @@ impl Group {
         Ok(())
     }
 
-    /// Puts a change into the log, if the group can do with it.
+    /// Proposes a membership change, if it is safe and keeps the group available.
     pub(super) fn begin_change<P: Platform>(
         &mut self,
         platform: &P,
@@ -211,7 +213,7 @@ impl Group {
         Ok(())
     }
 
-    /// Whether a follower hears its leader and has nearly all that it has.
+    /// Checks that a follower is reachable and lags by at most [`LAG_MAX`] entries.
     pub(super) fn caught_up(&self, node: NodeId, heard: impl Fn(NodeId) -> bool) -> Result<(), Refusal> {
         let raft = &self.node.raft;
         let progress = raft.prs().get(node.0).ok_or(Refusal::NotAMember(node))?;
@@ -219,7 +221,8 @@ impl Group {
         if !heard(node) {
             return Err(Refusal::Silent(node));
         }
-        // Who got all there is as a snapshot is probed until there is more, for ever in a quiet group.
+        // A follower that caught up by snapshot stays in probe state until the next entry, which an idle group never
+        // appends.
         let follows = progress.state == ProgressState::Replicate || entries == 0;
         if !follows || entries > LAG_MAX {
             return Err(Refusal::Behind { node, entries });
@@ -227,12 +230,12 @@ impl Group {
         Ok(())
     }
 
-    /// Whether a follower has said lately that it could use a vote, also after a restart.
+    /// Returns whether the follower has recently reported that the end of its probation is durable.
     fn is_whole<P: Platform>(&self, platform: &P, node: NodeId) -> bool {
         self.whole_followers.get(&node).is_some_and(|said| platform.now().saturating_sub(*said) <= SILENCE_MAX)
     }
 
-    /// Whether the voters other than `node` include a majority of themselves that hears the leader.
+    /// Checks that a majority of the voters other than `node` is reachable.
     fn can_do_without(&self, node: NodeId, heard: impl Fn(NodeId) -> bool) -> Result<(), Refusal> {
         let left: Vec<NodeId> = self.members().voters.iter().copied().filter(|voter| *voter != node).collect();
         let hears = |voter: &&NodeId| voter.0 == self.node.raft.id || heard(**voter);
@@ -243,21 +246,21 @@ impl Group {
     fn apply_change(&mut self, change: MemberChange) {
         match self.node.apply_conf_change(&change.to_raft()) {
             Ok(state) => self.node.mut_store().count_by(super::wire::members_from_raft(&state)),
-            // The leader checked it; every replica refuses it alike.
+            // The leader validated the change. If it fails anyway, it fails on every replica.
             Err(error) => tracing::error!(group = %self.id, %error, "a change of members was refused"),
         }
     }
 
-    /// Commits an empty entry behind a change of members. It brings the others the news that the change is committed,
-    /// and they write that with it. Else, if all nodes failed now, most of them would count by the old members again.
+    /// Proposes an empty entry after a membership change, so that followers persist a commit index that covers the
+    /// change. Otherwise most nodes would revert to the old membership if all crashed now.
     fn confirm_change(&mut self) {
-        // While it hands over, the next leader's first entry does the same.
+        // During a leadership transfer the proposal fails, and the next leader's first entry has the same effect.
         if self.leads() && self.node.propose(Vec::new(), Vec::new()).is_ok() {
             self.change_known = self.node.raft.raft_log.last_index();
         }
     }
 
-    /// Lays leadership down, and asks the voter that has most to take it up at once.
+    /// Steps down, and asks the most up-to-date voter to start an election immediately.
     fn hand_over(&mut self) {
         let raft = &self.node.raft;
         let voters = self.members().voters.iter();

@@ -1,14 +1,13 @@
-//! Snapshots that name pages: kept as long as somebody needs them, and sent to a follower one by one.
+//! Writes and transfers snapshots that reference pages of messages on disk.
 //!
-//! A snapshot says which pages it needs, and its leader sends it as it is. The follower asks for those that it lacks, a
-//! few at a time, writes each to its own disk, and takes the snapshot once it has them all. So neither end has more
-//! than these few in memory, and after an interruption only what is still missing is sent. The leader keeps what it has
-//! offered, although its queue moves on. Replicas mostly fill their pages alike, so a follower has those already that
-//! were in the queue when it fell behind.
+//! The leader sends a snapshot with only the list of its pages. The follower requests missing pages a few at a time,
+//! writes them to disk, and installs the snapshot once it has them all. This bounds memory on both sides and lets an
+//! interrupted transfer resume. The leader retains offered pages even if its queue no longer needs them. Replicas
+//! usually build identical pages, so a follower already has those from before it fell behind.
 //!
-//! A follower keeps its old state until it has the new one, so its disk needs room for what is new. If it has not, the
-//! follower asks for nothing and its disk counts as nearly full. Then publishers wait, consumers shorten the queue, and
-//! one of the leader's next offers fits. The follower's own clients of that queue have to go to another node for this.
+//! A follower keeps its old state until the new one is complete, so it needs disk space for the new pages. Without that
+//! space, it declines the snapshot and raises a disk alarm. Publishers are then blocked, consumers shorten the queue,
+//! and a later snapshot fits. The follower's own clients must use another node to consume from that queue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,57 +27,58 @@ use crate::{
     storage::{Page, PagePlace, Record, Snapshot, begin_naming, named_in},
 };
 
-/// Pages that a follower has asked for and not received: so many, of so many bytes. Some have a single message, and if
-/// only a few of those came at a time, the queue would grow faster than the follower learns of it.
+/// Limits on a follower's outstanding page requests, by count and by bytes. The count is high because a page may
+/// contain a single message, and the transfer must outpace the queue's growth.
 const ASKED_MAX: usize = 256;
 const ASKED_BYTES_MAX: u64 = 8 << 20;
 
-/// Ticks after which a page is asked for again.
+/// Ticks after which a page request is repeated.
 const ASK_AGAIN_TICKS: u64 = 20;
 
-/// Ticks without a page, or without a question for one, after which the snapshot is given up.
+/// A snapshot transfer is abandoned after this many ticks without a page or page request.
 const PATIENCE_TICKS: u64 = 200;
 
-/// The same for a follower whose disk is nearly full: it has probably declined.
+/// The shorter transfer timeout for a follower with a nearly full disk, which has probably declined the snapshot.
 const LOW_DISK_PATIENCE_TICKS: u64 = 40;
 
-/// Ticks after which a snapshot that had no room counts no more, if no other was offered.
+/// Ticks after which a declined snapshot stops raising the disk alarm, unless another is offered.
 const DECLINED_TICKS: u64 = 3 * PATIENCE_TICKS;
 
-/// So many bytes of pages may wait until they are written, unless somebody waits for them. Much at once would hold up
-/// the log's syncs.
+/// Pages are flushed once this many bytes are buffered, or earlier if a snapshot needs them. Larger flushes would delay
+/// the log's fsyncs.
 const UNWRITTEN_BYTES_MAX: u64 = 256 << 10;
 
-/// What is under way to disk, and between this node and others.
+/// The page writes and snapshot transfers in progress.
 #[derive(Default)]
 pub(super) struct Transfers {
     /// Pages are being written.
     writing: bool,
-    /// Snapshots that name pages which are not durable yet.
+    /// Local snapshots that reference pages which are not durable yet.
     early: Vec<(GroupId, Snapshot)>,
-    /// Snapshots that wait for their pages.
+    /// Received snapshots whose pages are being fetched.
     incoming: BTreeMap<GroupId, Incoming>,
-    /// Snapshots for whose pages there was no room.
+    /// Received snapshots that were declined for lack of disk space.
     declined: BTreeMap<GroupId, Declined>,
-    /// The pages of snapshots that followers were sent.
+    /// Pages retained for snapshots that were sent to followers.
     offered: BTreeMap<(GroupId, NodeId), Offered>,
 }
 
 struct Incoming {
     from: NodeId,
     message: WireMessage,
-    /// Pages that are here, by their places on the leader's disk. They stay until the snapshot names them.
+    /// Pages available locally, keyed by their location on the leader. Retained until the installed snapshot references
+    /// them.
     here: BTreeMap<PagePlace, Page>,
-    /// When the others were asked for, in ticks.
+    /// Pages still to fetch, with the tick of the last request for each.
     missing: BTreeMap<PagePlace, Option<u64>>,
-    /// When the last page came.
+    /// The tick at which the last page arrived.
     moved: u64,
-    /// The snapshot was handed on.
+    /// Whether the snapshot has been passed to Raft.
     complete: bool,
 }
 
 impl Incoming {
-    /// What the disk needs room for yet.
+    /// Returns the disk space that the rest of this transfer needs.
     fn unwritten_bytes(&self) -> u64 {
         let snapshot = self.message.snapshot.as_ref().filter(|_| !self.complete);
         let state = snapshot.map_or(0, |snapshot| COPIES * snapshot.data.len() as u64);
@@ -88,22 +88,22 @@ impl Incoming {
 
 struct Declined {
     bytes: u64,
-    /// The snapshot's.
+    /// The log index of the declined snapshot.
     index: LogIndex,
-    /// In ticks.
+    /// The tick at which the snapshot was declined.
     at: u64,
 }
 
 struct Offered {
     pages: Vec<Page>,
-    /// When it was sent.
+    /// The tick at which the snapshot was sent.
     since: u64,
-    /// When the follower last asked for one.
+    /// The tick of the follower's last page request.
     asked: u64,
 }
 
 impl Transfers {
-    /// The group is gone, or is led by somebody else.
+    /// Discards all transfers of `group`.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.early.retain(|(of, _)| *of != group);
         self.incoming.remove(&group);
@@ -116,20 +116,20 @@ impl Transfers {
         self.early.iter().map(|(id, _)| *id)
     }
 
-    /// What the snapshots that wait for pages are going to write, in bytes.
+    /// Returns the bytes still to be written for snapshots that are waiting for pages.
     pub(super) fn unwritten_bytes(&self) -> u64 {
         let early = self.early.iter().map(|(_, snapshot)| snapshot.data.len() as u64);
         early.chain(self.incoming.values().map(Incoming::unwritten_bytes)).sum()
     }
 
-    /// What the snapshots would have written that had no room.
+    /// Returns the disk space that the declined snapshots would need.
     pub(super) fn declined_bytes(&self) -> u64 {
         self.declined.values().map(|declined| declined.bytes).sum()
     }
 }
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Writes a snapshot to the log, once the pages are durable that it names. Until then the log has all that it says.
+    /// Writes a snapshot to the log once its pages are durable. Until then, recovery uses the entries that it covers.
     pub(super) fn write_snapshot(&mut self, id: GroupId, snapshot: Snapshot) {
         let (places, _) = named_in(&snapshot.data);
         self.pages.name(id, snapshot.index, &places);
@@ -140,7 +140,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// Begins to write pages, if there are enough and none are being written. The log does not wait for them.
+    /// Starts a background page flush, if one is needed and none is running. Log writes do not wait for it.
     pub(super) fn write_pages(&mut self) {
         if self.transfers.writing || !self.pages.has_unwritten() {
             return;
@@ -173,7 +173,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// A follower is sent a snapshot: it will ask for what that names.
+    /// Retains the pages of an outgoing snapshot, so that the follower can request them.
     pub(super) fn offer_pages(&mut self, id: GroupId, message: &Message) {
         let (places, _) = named_in(&message.get_snapshot().data);
         let pages: Vec<Page> = places.iter().filter_map(|place| self.pages.recall(place)).collect();
@@ -183,18 +183,19 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// The message, if it names no page that is missing here. Otherwise it comes back once they are here.
+    /// Returns the message if Raft can process it now. A snapshot with missing pages is deferred until they are
+    /// fetched, or declined if the disk lacks space.
     pub(super) fn await_pages(&mut self, from: NodeId, id: GroupId, message: WireMessage) -> Option<WireMessage> {
         let Some(snapshot) = &message.snapshot else { return Some(message) };
         let (places, _) = named_in(&snapshot.data);
         let declined_before = self.transfers.declined.remove(&id).is_some();
-        // What is at the same place here may be the very same.
+        // This node may already have identical pages at the same locations.
         let written = self.pages.have_written(&places);
         let known = if written { None } else { self.transfers.incoming.remove(&id) };
         self.pages.room().release(known.as_ref().map_or(0, Incoming::unwritten_bytes));
         let mut fetched = known.filter(|known| known.from == from).map(|known| known.here).unwrap_or_default();
         let mut here = self.pages.alike(id, &places);
-        // One that was taken for another place before must not stand for two.
+        // One local page must not substitute for two of the leader's pages.
         let taken: BTreeSet<PagePlace> = here.values().map(Page::place).collect();
         fetched.retain(|_, page| !taken.contains(&page.place()));
         here.extend(places.iter().filter_map(|place| fetched.remove_entry(place)));
@@ -224,7 +225,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         None
     }
 
-    /// Asks for the next pages, or hands on the snapshot that has them all.
+    /// Requests the next missing pages, or passes the snapshot to Raft once all are durable.
     fn ask_for_pages(&mut self, id: GroupId) {
         let now = self.ticks;
         let Some(incoming) = self.transfers.incoming.get_mut(&id) else { return };
@@ -240,7 +241,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 self.links.send(incoming.from, &Frame::PageWanted { group: id, place });
             }
         }
-        // Once it is taken, it is written like any entry: the pages must be durable before.
+        // Raft writes an accepted snapshot straight to the log, so its pages must be durable first.
         let here: Vec<PagePlace> = incoming.here.values().map(Page::place).collect();
         if incoming.missing.is_empty() && !incoming.complete && self.pages.have_written(&here) {
             incoming.complete = true;
@@ -254,7 +255,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// A page has come from the leader.
+    /// Verifies and stores a page received from the leader.
     pub(super) fn take_page(&mut self, from: NodeId, id: GroupId, place: PagePlace, contents: Bytes, index: Bytes) {
         let Some(incoming) = self.transfers.incoming.get_mut(&id).filter(|incoming| incoming.from == from) else {
             return;
@@ -267,13 +268,13 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// A follower wants a page of the snapshot that it was sent.
+    /// Sends a requested snapshot page to a follower.
     pub(super) fn send_page(&mut self, to: NodeId, id: GroupId, place: PagePlace) {
         let Some(offered) = self.transfers.offered.get_mut(&(id, to)) else { return };
         offered.asked = self.ticks;
-        // It may have moved since, and is known by its old place, too.
+        // A page that has been relocated can still be found by its old location.
         let Some(page) = self.pages.recall(&place).filter(|page| offered.pages.contains(page)) else {
-            // An older snapshot overtook the newer one, and the follower goes by that. It would ask for ever.
+            // An older snapshot arrived after the newer one. The follower would request its pages indefinitely.
             if self.ticks - offered.since >= ASK_AGAIN_TICKS {
                 self.offer_again(to, id);
             }
@@ -282,7 +283,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let (pages, links, driver) = (self.pages.clone(), self.links.clone(), self.handle.clone());
         self.platform.spawn("send-page", async move {
             match pages.read(&page).await {
-                // What finds no room is asked for again.
+                // If the send queue is full, the follower repeats its request.
                 Ok(contents) => {
                     let index = page.index().clone();
                     links.send(to, &Frame::Page { group: id, place, contents, index });
@@ -292,7 +293,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         });
     }
 
-    /// To be called at each tick.
+    /// Repeats page requests and times out stalled snapshot transfers. Called on every tick.
     pub(super) fn watch_transfers(&mut self) {
         let now = self.ticks;
         self.transfers.incoming.retain(|_, incoming| now - incoming.moved < PATIENCE_TICKS);
@@ -313,14 +314,14 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 // The queue may be shorter by now.
                 self.compact(id);
             }
-            // Nobody asks for anything of a snapshot without pages, however long it is under way.
+            // A snapshot without pages causes no requests, so their absence is not a sign of failure.
             if declined || !offered.pages.is_empty() {
                 self.offer_again(to, id);
             }
         }
     }
 
-    /// Sends a follower the latest snapshot, unless it has one: that is known by now.
+    /// Makes Raft send the latest snapshot, if the follower is still waiting for one.
     fn offer_again(&mut self, to: NodeId, id: GroupId) {
         self.transfers.offered.remove(&(id, to));
         if let Some(group) = self.groups.get_mut(&id).filter(|group| waits_for_snapshot(group, to)) {

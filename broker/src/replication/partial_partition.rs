@@ -1,10 +1,10 @@
-//! Moves leadership away from a node that has lost a peer which another node still reaches.
+//! Moves leadership away from a node that cannot reach a peer which another node still reaches.
 //!
-//! Raft keeps such a leader, because it still has a majority. But a node serves its clients from its own replica, so
-//! the clients of the lost peer would get no confirm and no delivery until the link is back.
+//! Raft keeps such a leader, because it still has a majority. But a node serves clients from its own replica, so the
+//! cut-off peer's clients would get no confirms or deliveries until the link recovers.
 //!
-//! The new leader must reach every node that the old one reaches, and one more. So no client loses service by the move,
-//! and leadership cannot move in a circle.
+//! The new leader must reach every node that the old one reaches, and one more. So no client loses service, and
+//! leadership cannot move in a cycle.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         let (now, timeout) = (self.ticks, self.config.election_ticks as u64);
         let since = |peer| (peer, self.better_connected.0.get(&peer).copied().unwrap_or(now));
         self.better_connected.0 = self.contacts.better_connected().into_iter().map(since).collect();
-        // When a node fails, its peers notice at slightly different times. That is not a partial partition.
+        // Peers detect a failed node at slightly different times. That is not a partial partition.
         let lasting = self.better_connected.0.iter().filter(|(_, since)| now - **since >= timeout);
         let candidates: BTreeSet<NodeId> = lasting.map(|(peer, _)| *peer).collect();
         if candidates.is_empty() {

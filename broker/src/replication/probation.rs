@@ -1,42 +1,39 @@
-//! Disks that are new to a group: their node does not count in it until it has again what it may have promised.
+//! Probation: keeps a node with a new disk from voting until that is safe.
 //!
-//! A node that comes back with an empty disk has forgotten its votes and the entries that it acknowledged. Raft rules
-//! that out: such a voter could help to elect a leader that lacks what was committed, or a second one in a term. So a
-//! node is on probation in a group as long as its disk does not say that it is whole there:
+//! A node that returns with an empty disk has lost its votes and acknowledged entries. Raft assumes that this cannot
+//! happen: such a voter could elect a leader that lacks committed entries, or a second leader in one term. So a replica
+//! is on probation until its stored hard state has the `whole` flag:
 //!
-//! - It takes nothing and promises nothing: no vote, no entry, no candidacy. It answers heartbeats, and asks the leader
-//!   that it hears of to vouch for its disk.
-//! - The leader, having heard of that disk, puts an entry of its own term into the log: the *fence*. Once it is
-//!   committed, a majority without the node has taken it after the old disk was gone. Whatever the old disk had helped
-//!   to commit is before it, in this leader's log. Whoever the old disk has voted for in a later term cannot win: in
-//!   any majority that it needs there is somebody who holds the fence, or who had left the leader's term before the
-//!   fence came and so did not take it.
-//! - Told of the fence, the node takes entries and acknowledges them, and votes in later terms, for candidates that
-//!   have the fence. Its vote in the leader's own term is the leader's.
-//! - Once it has the log up to the fence, it is whole. That is written, and does not end with the process. Until then a
-//!   restart begins with a new question.
-//! - A node says in its answers to heartbeats whether that is written. Until it is, no change of members relies on the
-//!   node: it gets no vote, and is not counted among those who remain when another loses theirs. Otherwise the group
-//!   could come to need it for the very majority that has to vouch for it.
+//! - The node does not vote, campaign or accept entries. It answers heartbeats and sends its disk id to the leader.
+//! - The leader appends an entry of its current term, the *fence*. Once the fence is committed, a majority without the
+//!   node has accepted it after the old disk was lost. Every entry that the old disk helped to commit precedes the
+//!   fence in this leader's log. No candidate that the old disk voted for in a later term can win. Any majority for it
+//!   includes a node that has the fence, or that left the leader's term before the fence arrived and so did not accept
+//!   it.
+//! - After learning of the fence, the node accepts and acknowledges entries. In later terms it votes only for
+//!   candidates that have the fence. Its vote in the leader's term is set to the leader.
+//! - Probation ends when the node has the log up to the fence. The end is persisted. A restart before that repeats the
+//!   request.
+//! - Heartbeat responses report whether the end of probation is durable. Until then, the node is not promoted to voter,
+//!   and does not count towards the remaining majority when another voter is removed. Otherwise the group could need
+//!   this node to commit its own fence.
 //!
-//! If the cluster is new as well, there is no leader to ask: a founder is whole in all groups once it has *met* the
-//! others ([`super::founding`] has that part). Not all founders have met all others when the first leader comes about.
-//! Those who come late go on asking the others, besides the leader: queues may have been placed on several of them by
-//! then, whose leaders would need them to vouch for each other.
+//! A new cluster has no leader to ask. There, a founder ends probation in all groups once it has *met* the others (see
+//! [`super::bootstrap`]). The first leader may be elected before all founders have met. Late founders keep asking the
+//! other founders as well as the leader, because a queue placed on several of them might have no majority for a fence.
 //!
-//! Groups of queues are younger than the metadata. One that opens on a node that is whole in the metadata is new; one
-//! that opens before may be old, and the disk then says that it is on probation there, before it is whole in the
-//! metadata. One that was declared behind the metadata's fence is new too: the old disk was gone by then. A new queue
-//! gives votes only to nodes that vote in the metadata, so that it never counts on one that has yet to get there.
+//! A queue group that opens after the metadata group's probation has ended is new, and needs no probation. A group that
+//! opens earlier may be old, so its probation is persisted before that of the metadata ends. A queue declared after the
+//! metadata's fence is also new, because the old disk was lost by then. A new queue takes its voters only from the
+//! metadata's voters, so it never depends on a node that is still joining.
 //!
-//! A queue may also have been declared while one of its voters was gone for good, and need its vote for the first
-//! leader. So as long as a node on probation hears of no leader, it asks all other voters. If each says that it has
-//! never had an entry of the group, nothing was ever committed there: that takes two voters, and one of them would have
-//! it. Whoever the old disk had voted for was at its term then, and says so: the node votes in later ones only.
+//! A queue may be declared while one of its voters has lost its disk, and need that vote for its first election. So a
+//! node on probation that knows no leader asks all other voters. If all report an empty log, nothing was ever
+//! committed, because a commit needs at least two voters. Any candidate that the old disk voted for reports that term
+//! or a later one, and the node votes only in higher terms.
 //!
-//! What this cannot do: bring back what is gone. If of three voters two have lost their disks, no leader can come about
-//! and the group stands still, which the nodes' logs say. A group with a single voter, or two, stands still when one
-//! has lost its disk with what was in it.
+//! Probation cannot recover lost data. If two of three voters lose their disks, the group cannot elect a leader, and
+//! the nodes log a warning. A group of one or two voters becomes unavailable when one loses a disk that had entries.
 
 use raft::{
     StateRole,
@@ -55,21 +52,22 @@ use crate::{
     storage::{DiskId, Record},
 };
 
-/// How often a node asks, in ticks.
+/// Ticks between the requests of a node on probation.
 const ASK_TICKS: u64 = 4;
 
-/// How long a node waits before it complains, and how often it does, in ticks.
+/// Ticks before the first warning about a stuck probation, and between further warnings.
 const COMPLAIN_TICKS: u64 = 200;
 
 impl Group {
-    /// Marks an answer to a heartbeat while the disk is on probation. Raft and older versions ignore the flag there.
+    /// Sets `reject` on a heartbeat response until the end of probation is durable. Raft and older versions ignore the
+    /// flag in this message.
     pub(super) fn mark_probation(&self, message: &mut Message) {
         if message.msg_type == MessageType::MsgHeartbeatResponse {
             message.reject = !self.whole_written;
         }
     }
 
-    /// Reads a follower's mark.
+    /// Records a follower's probation status from its heartbeat response.
     pub(super) fn note_probation<P: Platform>(&mut self, platform: &P, message: &WireMessage) {
         if message.kind != MessageKind::HeartbeatResponse {
             return;
@@ -81,7 +79,10 @@ impl Group {
         }
     }
 
-    /// Vouches for the new disk of a follower, as the leader; `None` if this node does not lead, or cannot yet.
+    /// Answers a node on probation, or returns `None` if there is no answer yet.
+    ///
+    /// The leader appends a fence and returns it once committed. Any other replica of a queue answers only if its log
+    /// is empty.
     fn vouch<P: Platform>(&mut self, platform: &P, node: NodeId, disk: DiskId) -> Option<Word> {
         let raft = &mut self.node.raft;
         let term = raft.term;
@@ -94,14 +95,14 @@ impl Group {
         let index = if let Some(known) = known {
             known.index
         } else {
-            // What the old disk had acknowledged is no longer there.
+            // Reset the follower's progress: the entries acknowledged by its old disk are lost.
             let progress = raft.mut_prs().get_mut(node.0).expect("it was there a moment ago");
             let had = progress.matched > 0;
             (progress.matched, progress.committed_index) = (0, 0);
             progress.become_probe();
             self.node.propose(Vec::new(), Vec::new()).ok()?;
             let index = self.node.raft.raft_log.last_index();
-            let rest = "it does not count until it is whole";
+            let rest = "it does not vote until it has caught up";
             if had {
                 tracing::warn!(group = %self.id, %node, index, "{node} has lost its disk: {rest}");
             } else {
@@ -113,12 +114,12 @@ impl Group {
         if self.node.raft.raft_log.committed < index && !platform.sabotaged(Sabotage::FenceUncommitted) {
             return None;
         }
-        // A snapshot that went out before was not taken.
+        // The follower ignored any snapshot sent before the fence.
         self.node.report_snapshot(node.0, raft::SnapshotStatus::Failure);
         Some(Word::Fence { disk, term: Term(term), index: LogIndex(index) })
     }
 
-    /// The leader vouches for this node's disk.
+    /// Accepts a fence from the current leader.
     fn fenced(&mut self, leader: NodeId, fence: (u64, u64)) {
         let raft = &mut self.node.raft;
         let Some(probation) = &mut self.probation else { return };
@@ -126,12 +127,12 @@ impl Group {
             return;
         }
         probation.fence = Some(fence);
-        // Whom the old disk had voted for in this term is not known; that this one was elected is.
+        // The old disk's vote in this term is unknown, so assign it to the elected leader.
         raft.vote = leader.0;
     }
 
-    /// Another voter has never had an entry of the group. Whether that goes for all of them: then nobody has ever
-    /// relied on this one. `hasty` is a planted bug: the others are not waited for.
+    /// Records that `voter` has an empty log. Returns true once all other voters do, which proves that no commit relied
+    /// on this node. `hasty` is a planted bug that accepts a single report.
     fn is_untouched(&mut self, own: NodeId, voter: NodeId, term: u64, hasty: bool) -> bool {
         let others: Vec<NodeId> = self.members().voters.iter().copied().filter(|node| *node != own).collect();
         let Some(probation) = self.probation.as_mut().filter(|probation| probation.fence.is_none()) else {
@@ -146,7 +147,7 @@ impl Group {
         true
     }
 
-    /// Whether this disk has the log up to the fence.
+    /// Returns whether the log is persisted, committed and applied up to the fence.
     fn is_past_its_fence(&self) -> bool {
         let log = &self.node.raft.raft_log;
         let fence = self.probation.as_ref().and_then(|probation| probation.fence);
@@ -155,7 +156,8 @@ impl Group {
         })
     }
 
-    /// Whom a node on probation asks at this tick about its disk: the leader, or all other voters.
+    /// Advances the probation timer and returns the nodes to send a request to on this tick. These are the leader or,
+    /// if none is known, all other voters.
     fn asks(&mut self, own: NodeId) -> Vec<NodeId> {
         let (group, leader) = (self.id, self.election.leader());
         let others = self.members().voters.iter().copied().filter(|node| *node != own);
@@ -166,9 +168,9 @@ impl Group {
             tracing::warn!(
                 %group,
                 "this node's disk is new to {group} and may lack what the node once acknowledged, so it does not vote. Its \
-                 leader needs a majority without this node in order to make it whole; a new cluster begins once its \
-                 founders have met, and one that is to join has to be added: warren ctl add-member. If most voters lost \
-                 their disks, what they held may be gone, and the group stands still"
+                 leader needs a majority without this node to end this probation. A new cluster starts once its \
+                 founders have all connected. To join an existing cluster, run: warren ctl add-member. If most voters lost \
+                 their disks, their data may be lost and the group stays unavailable"
             );
         }
         let due = probation.fence.is_none() && probation.ticks.is_multiple_of(ASK_TICKS);
@@ -177,8 +179,8 @@ impl Group {
 }
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Whether a group that is about to be opened is on probation here. `whole`: what the disk says of it, if it knows
-    /// the group.
+    /// Returns whether a group must open on probation. `whole` is the flag from its stored hard state, or `None` if the
+    /// disk has no data for the group.
     pub(super) fn begins_on_probation(&self, id: GroupId, whole: Option<bool>) -> bool {
         let is_new = |probation: &Probation| probation.youngest_old.is_some_and(|old| old < id);
         let whole = match (whole, self.groups.get(&GroupId::META)) {
@@ -189,7 +191,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         !whole && !self.platform.sabotaged(Sabotage::WipedNodeVotes)
     }
 
-    /// The metadata is applied up to `index`: notes which queues there are when that reaches the fence.
+    /// Records the newest existing group when the metadata's applied `index` reaches the fence.
     pub(super) fn pass_fence(&mut self, index: u64) {
         let meta = self.groups.get_mut(&GroupId::META).and_then(|meta| meta.probation.as_mut());
         if let Some(probation) = meta
@@ -230,8 +232,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.look(id);
     }
 
-    /// Tells a founder that `disk` is the one by which this node knows it. If there is none yet, it is from now on; the
-    /// answer then follows once that is durable.
+    /// Confirms a founder's disk id if it matches the record. A first id is persisted, and confirmed after the fsync.
     fn record(&mut self, node: NodeId, disk: DiskId) {
         let on_probation = self.groups.values().any(|group| group.probation.is_some());
         let heard = self.founding.borrow_mut().hear(node, disk, on_probation);
@@ -255,7 +256,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.links.send(node, &Frame::Probation { group: GroupId::META, word });
     }
 
-    /// It is durable which disks these founders have.
+    /// Confirms the disk ids of these founders, now that the records are durable.
     pub(super) fn recorded(&mut self, nodes: Vec<NodeId>) {
         for node in nodes {
             let disk = self.founding.borrow_mut().wrote(node);
@@ -264,7 +265,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.meet();
     }
 
-    /// It is durable that the probation in these groups is over.
+    /// Notes that the end of probation in these groups is durable.
     pub(super) fn wrote_whole(&mut self, ids: &[GroupId]) {
         for id in ids {
             if let Some(group) = self.groups.get_mut(id) {
@@ -273,13 +274,13 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// This node belongs to the cluster of that name; without one, to one that has begun.
+    /// Persists that this node belongs to an existing cluster, with the cluster id if known.
     pub(super) fn settle_in(&mut self, cluster: Option<DiskId>) {
         let news = self.founding.borrow_mut().settle(cluster);
         self.gathering.records.extend(news.map(Record::Home));
     }
 
-    /// A founder that has met the others counts everywhere.
+    /// Ends probation in all groups if this founder has completed the bootstrap exchange.
     fn meet(&mut self) {
         let ids = self.on_probation();
         if !ids.is_empty() && self.founding.borrow().counts() {
@@ -296,7 +297,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.awake_groups().filter(|(_, group)| group.probation.is_some()).map(|(id, _)| id).collect()
     }
 
-    /// Asks for what is lacking, and ends probations that are over.
+    /// Sends the requests that are due, and ends probation in groups that have reached their fence.
     pub(super) fn watch_probations(&mut self) {
         let disk = self.config.disk;
         if self.on_probation().is_empty() {
@@ -316,7 +317,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
             for node in group.asks(self.config.node) {
                 self.links.send(node, &Frame::Probation { group: id, word: Word::Asks { disk } });
             }
-            // Groups that the metadata opens up to the fence have to be on probation before it is whole.
+            // All groups declared up to the fence must be open and on probation before the metadata's probation ends.
             let opened = id != GroupId::META || self.host.groups().iter().all(|group| self.groups.contains_key(group));
             if opened && self.groups[&id].is_past_its_fence() {
                 self.end_probation(id);
@@ -324,17 +325,18 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// The record precedes, or comes with, the first promise that rests on it: no promise leaves without a sync.
+    /// Ends a group's probation. The record is durable before any vote or acknowledgement that depends on it is sent,
+    /// because those wait for an fsync.
     fn end_probation(&mut self, id: GroupId) {
         let group = self.groups.get_mut(&id).expect("only an open group is on probation");
         group.probation = None;
-        // Alone it needs nobody's vote, and nobody else would ever wake it.
+        // A sole voter campaigns immediately: it needs no other votes, and no peer would wake it.
         if group.is_only_voter(self.config.node) {
             group.node.campaign().ok();
         }
         let group = &self.groups[&id];
         let hard_state = group.hard_state();
-        tracing::info!(group = %id, "whole: this disk has all that its node may have acknowledged in {id}");
+        tracing::info!(group = %id, "probation ended: this disk has every entry that the node may have acknowledged in {id}");
         self.gathering.records.push(Record::HardState(id, hard_state));
         self.gathering.whole.push(id);
         self.platform.observe(Observation::Whole { group: id, index: hard_state.commit });

@@ -1,11 +1,14 @@
-//! Every group's members follow the cluster's: who leads a group adds what joined and takes out what was removed.
+//! Keeps each group's membership in line with the cluster's. The group's leader adds nodes that joined and drops nodes
+//! that were removed.
 //!
-//! Step by step, and from what is there now: whoever leads next goes on where the one before stopped. A node joins a
-//! group as a learner; the metadata gives it a vote once it is caught up. A voter that is taken out is replaced by a
-//! learner first if its group is odd: an even one survives no fewer failures without it. A leader that is to go hands
-//! over first. A removed node follows the metadata, without a vote, until no queue has it any more: it may be the only
-//! one that can hand a queue over, and has to know that it must, and to whom. Then its links end, and it is told why
-//! when it dials.
+//! Each step depends only on the current state, so a new leader continues where the last one stopped. A node joins as a
+//! learner, and the metadata group promotes it once it has caught up. If a group has an odd number of voters, a learner
+//! is promoted before a voter is removed. An even group tolerates as many failures with one voter fewer. A leader
+//! transfers leadership before it is removed.
+//!
+//! A removed node remains a learner of the metadata group until it has left all queues. It may be the only node that
+//! can hand over a queue, so it needs the current membership. Its links are then closed, and it learns of its removal
+//! when it reconnects.
 
 use std::collections::BTreeSet;
 
@@ -21,17 +24,17 @@ use crate::{
     storage::Members,
 };
 
-/// How often to look, in ticks of the driver.
+/// Driver ticks between membership checks.
 const TICKS_PER_LOOK: u64 = 10;
 
-/// What brings a group's members closer to the cluster's.
+/// One action that moves a group's membership towards the cluster's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
     Change(MemberChange),
     Transfer(NodeId),
 }
 
-/// What the leader knows of another replica.
+/// A replica's status as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Health {
     Silent,
@@ -39,8 +42,10 @@ enum Health {
     Ready,
 }
 
-/// The next step, if there is one to take now. `own` leads; `all_vote`: no member stays a learner; `needed`: to follow
-/// though it is not wanted.
+/// Returns the next step towards the `wanted` membership, if one is possible now.
+///
+/// `own` is the leader. With `all_vote`, every wanted learner is promoted. Nodes in `needed` remain as learners even if
+/// they are not wanted.
 fn next_step(
     members: &Members,
     wanted: &BTreeSet<NodeId>,
@@ -63,14 +68,14 @@ fn next_step(
         return Some(Step::Change(MemberChange::Gone(node)));
     }
     let mut gone: Vec<NodeId> = voters.iter().copied().filter(|node| !wanted.contains(node)).collect();
-    // The leader itself goes last.
+    // Remove the leader last.
     gone.sort_by_key(|node| *node == own);
     let &node = gone.first()?;
     if !voters.len().is_multiple_of(2) {
         if let Some(successor) = ready() {
             return Some(Step::Change(MemberChange::Voter(successor)));
         }
-        // One that is about to catch up is worth a wait.
+        // Wait for a learner that is still catching up.
         if followers().any(|node| health(node) == Health::Behind) {
             return None;
         }
@@ -83,7 +88,7 @@ fn next_step(
 }
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Takes the next step in every group that this node leads. To be called at each tick.
+    /// Takes the next membership step in every group that this node leads. Called on every tick.
     pub(super) fn reconcile(&mut self) {
         if !self.ticks.is_multiple_of(TICKS_PER_LOOK) {
             return;
@@ -115,9 +120,9 @@ impl<P: Platform, H: Host> Driver<P, H> {
                 Step::Transfer(to) => group.transfer(to, heard),
             };
             match taken {
-                Ok(()) => tracing::info!(group = %id, ?step, "follows the cluster's members"),
+                Ok(()) => tracing::info!(group = %id, ?step, "reconciling the group's membership"),
                 Err(refusal) => {
-                    tracing::debug!(group = %id, ?step, %refusal, "cannot follow the cluster's members yet")
+                    tracing::debug!(group = %id, ?step, %refusal, "cannot reconcile the group's membership yet")
                 }
             }
             self.look(id);
@@ -125,7 +130,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.dismiss_removed();
     }
 
-    /// Whoever has a replica of a queue; everybody, while some queues are not open yet.
+    /// Returns the nodes that have a replica of any queue. Includes all metadata members while some queues are not open
+    /// yet.
     fn in_queues(&self) -> BTreeSet<NodeId> {
         let all_open = self.dormant.is_empty();
         let queues = self.groups.iter().filter(|(id, _)| **id != GroupId::META || !all_open);
@@ -135,7 +141,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
 
     fn dismiss_removed(&self) {
         for node in self.host.removed() {
-            // In the metadata it is for the sake of the queues only.
+            // A removed node stays a metadata learner only for the queues' sake, so that role does not keep its link
+            // open.
             let has = |(id, group): (&GroupId, &Group)| {
                 let Members { voters, learners } = group.members();
                 voters.contains(&node) || *id != GroupId::META && learners.contains(&node)
@@ -155,7 +162,7 @@ mod tests {
         numbers.iter().copied().map(NodeId).collect()
     }
 
-    /// What n1, the leader, does next; `ready` are caught up, all others silent.
+    /// Returns the next step of leader n1. Nodes in `ready` are caught up, and all others are unreachable.
     fn next(voters: &[u64], learners: &[u64], wanted: &[u64], ready: &[u64], all_vote: bool) -> Option<Step> {
         let members = Members { voters: nodes(voters), learners: nodes(learners) };
         let health = |node: NodeId| if ready.contains(&node.0) { Health::Ready } else { Health::Silent };
@@ -184,8 +191,8 @@ mod tests {
         assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 4], &[2, 4], false), voter(4));
         assert_eq!(next(&[1, 2, 3, 4], &[], &[1, 2, 4], &[2, 4], false), gone(3));
         assert_eq!(next(&[1, 2, 3], &[], &[1, 2], &[2], false), gone(3));
-        assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 4], &[2], false), gone(3), "n4 is silent: nobody to wait for");
-        assert_eq!(next(&[1, 2], &[3], &[1, 3], &[3], false), gone(2), "two survive no failure, nor does one");
+        assert_eq!(next(&[1, 2, 3], &[4], &[1, 2, 4], &[2], false), gone(3), "an unreachable learner is not awaited");
+        assert_eq!(next(&[1, 2], &[3], &[1, 3], &[3], false), gone(2), "two voters tolerate no more failures than one");
     }
 
     #[test]

@@ -1,8 +1,9 @@
-//! How replication keeps a disk from running full: what a follower accepts, and how the log lets go of old segments.
+//! Keeps replication from filling the disk, by limiting the entries that a follower accepts and by freeing old
+//! segments.
 //!
-//! Publishers wait while a disk is nearly full, but a follower that catches up gets at once what took the others a long
-//! time. So it accepts entries only as far as it has room. To Raft the rest is lost on the way, and it is sent again.
-//! Only a follower that is behind the leader's commit index does so: a majority had these entries without it.
+//! A disk alarm blocks publishers, but a follower that is catching up receives a large backlog at once. So it accepts
+//! only the entries that fit. Raft treats the rest as lost and resends them. This applies only to a follower behind the
+//! leader's commit index, because a majority already has those entries.
 
 use std::collections::BTreeSet;
 
@@ -16,18 +17,18 @@ use crate::{
     storage::Record,
 };
 
-/// A message is written twice before any of it is given back: to the log, and to a page or with a snapshot.
+/// How many copies of a message are written before any space is freed: one in the log, and one in a page or snapshot.
 pub(super) const COPIES: u64 = 2;
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Cuts those entries off a message for which the disk has no room.
+    /// Truncates an append message to the entries that fit on disk, and reserves space for them.
     pub(super) fn admit_entries(&self, id: GroupId, message: &mut WireMessage) {
         let (room, log) = (self.pages.room(), &self.groups[&id].node.raft.raft_log);
         if message.kind != MessageKind::Append || !room.is_limited() || !log.match_term(message.index, message.log_term)
         {
             return;
         }
-        // A queue that is deleted makes room, so the metadata never waits.
+        // Metadata entries are always accepted, because deleting a queue frees space.
         let needed = id == GroupId::META || log.persisted >= message.commit;
         let admitted = message.entries.iter().take_while(|entry| {
             let is_new = !log.match_term(entry.index.0, entry.term.0);
@@ -41,7 +42,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         message.entries.truncate(admitted);
     }
 
-    /// To be called at each tick: counts what this node has accepted and is going to write.
+    /// Recomputes the bytes that this node has accepted and not yet written. Called on every tick.
     pub(super) fn recount_room(&self) {
         let room = self.pages.room();
         if room.is_limited() {
@@ -52,7 +53,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// What was applied since the last snapshots can go from the log, with new ones.
+    /// Snapshots every group that has applied entries since its last snapshot, so that log segments can be freed.
     pub(super) fn make_room(&mut self) {
         let grown = self.groups.iter().filter(|(_, group)| group.has_grown()).map(|(id, _)| *id).collect();
         for id in self.without_snapshot_under_way(grown) {
@@ -61,12 +62,12 @@ impl<P: Platform, H: Host> Driver<P, H> {
         self.gathering.tidies = true;
     }
 
-    /// Moves all that these groups have in the log to its end, so that its oldest segment can go.
+    /// Rewrites the live records of these groups at the end of the log, so that the oldest segment can be freed.
     pub(super) fn unpin(&mut self, pinning: Vec<GroupId>) {
         for id in self.without_snapshot_under_way(pinning) {
             let Some(group) = self.groups.get(&id).filter(|group| group.installing == 0) else { continue };
-            // A snapshot moves only what is applied. The last entries of a group that stands still, without a leader
-            // or behind it, would keep their segment and all later ones.
+            // A snapshot covers only applied entries. Append the unapplied entries of a stalled group again, or they
+            // would pin their segment and all later ones.
             if !group.has_grown() && group.unapplied().next().is_some() {
                 let entries = Record::Append(id, group.unapplied().map(entry_from_raft).collect());
                 if !self.pages.room().try_reserve(entries.bytes() as u64) {
@@ -78,7 +79,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         }
     }
 
-    /// A second snapshot would take as much room as the first, and free none.
+    /// Filters out groups with a snapshot waiting to be written. A second snapshot would use more space and free none.
     fn without_snapshot_under_way(&self, mut groups: Vec<GroupId>) -> Vec<GroupId> {
         if !groups.is_empty() {
             let gathered = self.gathering.records.iter().filter(|record| matches!(record, Record::Snapshot(..)));

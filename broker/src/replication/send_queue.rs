@@ -1,26 +1,25 @@
-//! What waits for a peer: small frames ahead of large ones, and no more than there is room for.
+//! A bounded send queue per peer, in which control frames take priority over bulk data.
 
 use std::collections::VecDeque;
 
 use super::wire::Frame;
 use crate::platform::GroupId;
 
-/// What may wait for one peer in bulk, in bytes. Beyond it messages are dropped; a single one may be larger.
+/// Further bulk frames are dropped once this many bytes are queued for a peer. A single frame may exceed the limit.
 const BULK_BYTES_MAX: usize = 64 << 20;
 
-/// How many small frames may wait for one peer.
+/// The maximum number of control frames queued for one peer.
 const URGENT_FRAMES_MAX: usize = 1 << 16;
 
-/// From so many bytes on, a frame is put into its form when its turn comes: to do that for every peer at once keeps a
-/// node from its heartbeats.
+/// Frames of at least this size are encoded only when sent. Encoding them for all peers at once would delay heartbeats.
 const LARGE_BYTES: usize = 1 << 20;
 
-/// What waits for one peer.
+/// The frames waiting to be sent to one peer.
 #[derive(Default)]
 pub(super) struct SendQueue {
     pub(super) connected: bool,
-    /// Signs of life, votes and acknowledgements: small, and worthless when late. They overtake the bulk, or megabytes
-    /// of it would make a live node look dead, and each election would add its own.
+    /// Heartbeats, votes and acknowledgements. They are sent before bulk frames, because a delay would trigger
+    /// elections, each of which adds more bulk traffic.
     urgent: VecDeque<Vec<u8>>,
     /// Entries, snapshots and proposals, with their group, in order.
     bulk: VecDeque<Bulk>,
@@ -39,7 +38,7 @@ enum Form {
 }
 
 impl Form {
-    /// With its size, or about that.
+    /// Prepares a frame for queueing, and returns it with its approximate size.
     fn of(frame: &Frame) -> (Self, usize) {
         let large = frame.bulk_bytes();
         if large >= LARGE_BYTES {
@@ -52,7 +51,7 @@ impl Form {
 }
 
 impl SendQueue {
-    /// Whether there was room for `frame`.
+    /// Queues `frame`. Returns false if the queue is full or the peer is disconnected.
     pub(super) fn push(&mut self, frame: &Frame) -> bool {
         let bulk = frame.bulk_of();
         let full = match bulk {

@@ -1,21 +1,22 @@
-//! What followers do when their leader's process has ended: they know at once, and need not lose patience first.
+//! Starts an election without waiting for the timeout when the leader's process has exited.
 //!
-//! A machine that is cut off or without power says nothing; there only an election timeout helps. But a machine whose
-//! process has ended answers that nobody listens. To take that for the leader's end is safe, whoever is wrong: it only
-//! begins an election, which a living leader of a majority wins or survives.
+//! A partition or power loss can be detected only by a timeout. But after a process exits, its host refuses
+//! connections. A false detection is safe: it only starts an election, which a live leader with a majority wins or
+//! survives.
 
 use super::{driver::Driver, host::Host};
 use crate::platform::{GroupId, NodeId, Platform};
 
-/// Ticks until the first of the followers asks for votes: by then the others know, too, and grant them.
+/// Ticks until the first follower campaigns. By then the others have also detected the exit, and will grant their
+/// votes.
 const FIRST: usize = 2;
-/// Ticks until the next one does, should the log of those before it lack something.
+/// Ticks until each further follower campaigns, in case the earlier candidates' logs are out of date.
 const NEXT: usize = 2;
 
 impl<P: Platform, H: Host> Driver<P, H> {
-    /// Nobody listens any more where `peer` did.
+    /// Starts early elections in the groups led by `peer`, whose process has exited.
     pub(super) fn succeed(&mut self, peer: NodeId) {
-        // Hibernating groups follow when they wake.
+        // Hibernating groups detect the exit when they wake.
         self.contacts.forget(peer);
         let led: Vec<GroupId> =
             self.awake_groups().filter(|(_, group)| group.election.leader() == Some(peer)).map(|(id, _)| id).collect();
@@ -31,7 +32,7 @@ impl<P: Platform, H: Host> Driver<P, H> {
         if group.installing > 0 || group.probation.is_some() {
             return;
         }
-        // Without a leader it grants votes, which it would refuse for as long as it trusts one.
+        // Clear the leader, because a follower refuses to vote while it has a current leader.
         let raft = &mut group.node.raft;
         raft.become_follower(raft.term, raft::INVALID_ID);
         group.election.hasten(&mut group.node, FIRST + turn * NEXT);
@@ -39,8 +40,8 @@ impl<P: Platform, H: Host> Driver<P, H> {
     }
 }
 
-/// Which of the other voters `node` is, in the order in which they try to succeed `gone`. It differs from group to
-/// group, so that not one of them leads all. `None`: it does not vote.
+/// Returns the position of `node` in the order in which voters campaign to replace `exited`, or `None` if it is not one
+/// of them. The order varies by group to spread leadership.
 fn turn(voters: &[NodeId], gone: NodeId, node: NodeId, group: GroupId) -> Option<usize> {
     let others: Vec<NodeId> = voters.iter().copied().filter(|voter| *voter != gone).collect();
     let place = others.iter().position(|voter| *voter == node)?;

@@ -1,4 +1,4 @@
-//! Planted bugs of recovery and of what peers tell each other. Each is asked for by name; without, nothing is touched.
+//! Planted bugs in recovery and Raft message handling. Each hook does nothing unless its bug is enabled.
 
 use raft::{
     RawNode, StateRole,
@@ -15,7 +15,7 @@ use crate::{
     storage::{HardState, RecoveredGroup},
 };
 
-/// Spoils a group that recovery found, right before it is opened.
+/// Planted bug: replaces the members in a recovered snapshot with those from the queue's declaration.
 pub(super) fn opened<P: Platform>(platform: &P, open: &OpenGroup, recovered: Option<&mut RecoveredGroup>) {
     if platform.sabotaged(Sabotage::MembersFromDeclaration)
         && let Some(snapshot) = recovered.and_then(|group| group.snapshot.as_mut())
@@ -24,16 +24,16 @@ pub(super) fn opened<P: Platform>(platform: &P, open: &OpenGroup, recovered: Opt
     }
 }
 
-/// Who a node is to the others of a group.
+/// Returns the node's Raft id. A planted bug changes the id after a restart.
 pub(super) fn identity<P: Platform>(platform: &P, node: NodeId, group: GroupId, restarted: bool) -> u64 {
     let new = restarted && group != GroupId::META && platform.sabotaged(Sabotage::NewIdentity);
     if new { node.0 + STRANGERS } else { node.0 }
 }
 
-/// Nobody's node has a number as high.
+/// An offset larger than any real node id.
 const STRANGERS: u64 = 1_000_000;
 
-/// Spoils what Raft makes of a peer's message.
+/// Planted bug: the leader counts learners towards the commit quorum.
 pub(super) fn stepped<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) {
     if !platform.sabotaged(Sabotage::LearnersCount) || node.raft.state != StateRole::Leader {
         return;
@@ -45,7 +45,7 @@ pub(super) fn stepped<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) {
     node.raft.raft_log.maybe_commit(index, term);
 }
 
-/// Lets a tick pass.
+/// Ticks Raft. A planted bug keeps a leadership transfer from timing out.
 pub(super) fn tick<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) -> bool {
     let heir = node.raft.lead_transferee;
     let ready = node.tick();
@@ -58,7 +58,7 @@ pub(super) fn tick<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>) -> b
 /// Entries that a recovery with [`Sabotage::ForgetTail`] loses.
 const FORGOTTEN_ENTRIES: usize = 3;
 
-/// Spoils what recovery found of a group.
+/// Applies the planted bugs that corrupt a group's recovered state.
 pub(super) fn recovered<P: Platform>(platform: &P, group: GroupId, recovered: &mut RecoveredGroup) {
     if platform.sabotaged(Sabotage::ForgetVote) {
         recovered.hard_state.vote = None;
@@ -81,14 +81,14 @@ fn last(recovered: &RecoveredGroup) -> LogIndex {
     recovered.entries.last().map_or(snapshot, |entry| entry.index)
 }
 
-/// Spoils a message to a peer.
+/// Planted bug: heartbeats carry the leader's commit index, regardless of the follower's progress.
 pub(super) fn sent<P: Platform>(platform: &P, node: &RawNode<GroupLog>, message: &mut Message) {
     if message.msg_type == MessageType::MsgHeartbeat && platform.sabotaged(Sabotage::HeartbeatCommits) {
         message.commit = node.raft.raft_log.committed;
     }
 }
 
-/// Spoils a message of a peer before Raft sees it.
+/// Applies planted bugs to an incoming message before Raft processes it.
 pub(super) fn received<P: Platform>(platform: &P, node: &mut RawNode<GroupLog>, message: &mut WireMessage) {
     let asks = matches!(message.kind, MessageKind::RequestVote | MessageKind::RequestPreVote);
     if asks && platform.sabotaged(Sabotage::ElectBehind) {

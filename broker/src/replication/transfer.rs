@@ -1,4 +1,4 @@
-//! Messages at the two edges of a group: promises on their way out, and what arrives before its group exists.
+//! Reports outgoing votes and acknowledgements to observers, and buffers messages for groups that are not open yet.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::{
     replication::{group::Group, wire::WireMessage},
 };
 
-/// Tells observers of a promise, right before the message that makes it leaves.
+/// Reports a vote or append acknowledgement to observers, just before the message is sent.
 pub(crate) fn promise<P: Platform>(platform: &P, group: &mut Group, message: &Message) {
     let id = group.id;
     let term = Term(message.term);
@@ -30,14 +30,15 @@ pub(crate) fn promise<P: Platform>(platform: &P, group: &mut Group, message: &Me
     }
 }
 
-/// How many groups may have messages waiting, how many each, and how many bytes all of them together.
+/// Limits on buffered messages: the number of groups, the messages per group, and the total bytes.
 const EARLY_GROUPS_MAX: usize = 16_384;
 const EARLY_MESSAGES_MAX: usize = 16;
 const EARLY_BYTES_MAX: usize = 16 << 20;
 
-/// Messages for groups that this node has not opened yet. A queue's first leader campaigns as soon as it knows of the
-/// queue, which its voters may learn a moment later; kept, its first requests need not wait for a timeout. Losing
-/// them is harmless, so a peer that goes on about groups that never open costs no more memory than that.
+/// A bounded buffer of messages for groups that this node has not opened yet.
+///
+/// A new queue's first candidate may request votes before the other voters know of the queue. Buffering the requests
+/// avoids an election timeout. Dropping them is safe.
 #[derive(Default)]
 pub(crate) struct Early {
     groups: BTreeMap<GroupId, Vec<(NodeId, WireMessage)>>,
@@ -51,7 +52,7 @@ impl Early {
             self.bytes += message.bytes();
             messages.push((from, message));
         }
-        // Ids rise: the lowest is the likeliest to belong to a queue that was deleted.
+        // Evict the lowest group id first. Ids increase, so it most likely belongs to a deleted queue.
         while self.groups.len() > EARLY_GROUPS_MAX || self.bytes > EARLY_BYTES_MAX {
             let Some((_, messages)) = self.groups.pop_first() else { break };
             self.let_go(&messages);
@@ -116,7 +117,7 @@ mod tests {
         }
         let kept: Vec<usize> = early.groups.values().flatten().map(|(_, message)| message.bytes()).collect();
         assert_eq!(kept.iter().sum::<usize>(), early.bytes);
-        // Nobody's first words are lost by that for long.
+        // The buffer still accepts messages for a new group.
         early.keep(NodeId(2), GroupId(300), append(&SMALL));
         assert_eq!(early.take(GroupId(300)).len(), 1);
     }

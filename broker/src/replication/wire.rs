@@ -1,7 +1,7 @@
-//! What nodes say to each other: our own mirror of Raft's messages, in frames with a length and a checksum.
+//! The wire protocol between nodes.
 //!
-//! Raft's protobuf types never meet bytes from the network: its protobuf 2 parser has a published recursion advisory,
-//! and a mirror of plain structs decodes in bounded depth.
+//! Raft messages are mirrored by plain structs, which decode with bounded depth. Network bytes never reach Raft's
+//! protobuf 2 parser, which has a published recursion advisory.
 //!
 //! A frame is the payload's length (4 bytes, little-endian), its CRC32C (4 bytes, little-endian) and the payload in
 //! postcard.
@@ -25,51 +25,50 @@ use crate::{
     storage::{DiskId, EntryKind, LogEntry, LogPosition, Members, PagePlace, Snapshot},
 };
 
-/// What nodes tell each other about disks that are new to a group.
+/// A message of the probation and bootstrap protocols for nodes with new disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Word {
-    /// This disk of mine is new to the group: to its leader, who may vouch for it, or to all others as long as none is
-    /// known.
+    /// Requests a fence for the sender's new disk. Sent to the leader, or to all other voters if no leader is known.
     Asks { disk: DiskId },
-    /// I have written that your disk is this one, and never heard of another. Mine may count since the beginning.
+    /// The sender has durably recorded `disk` as the receiver's first disk. `original` is true if the sender has voted
+    /// on its own disk since bootstrap.
     Recorded { disk: DiskId, original: bool, belongs: Belongs },
-    /// I lead the group in `term`. Whatever your node promised before it had this disk is decided by the entry at
-    /// `index`, which is committed.
+    /// The sender leads in `term` and has committed a fence at `index`. The fence supersedes all votes and
+    /// acknowledgements that the receiver made before it had `disk`.
     Fence { disk: DiskId, term: Term, index: LogIndex },
-    /// I founded the cluster, with this disk if you never heard of another: to the other founders.
+    /// A founder announces its disk id to the other founders.
     Founded { disk: DiskId },
-    /// I have never had an entry of the group, and know of no later term. Your node's disk is this one.
+    /// The sender has never had an entry of the group, and its current term is `term`. `disk` echoes the request.
     Untouched { disk: DiskId, term: Term },
 }
 
 /// Version of the protocol between nodes. Nodes of different versions refuse each other.
 pub const WIRE_VERSION: u32 = 8;
 
-/// The largest payload that is accepted, in bytes: far more than a message and than a snapshot, which leaves its pages
-/// behind.
+/// The maximum payload size, in bytes. Far larger than any message or snapshot, since snapshot pages are sent
+/// separately.
 pub const FRAME_BYTES_MAX: usize = 1 << 30;
 
 /// The largest first frame of a stream: a hello, or an operator's request.
 pub(crate) const FIRST_FRAME_BYTES_MAX: usize = 64 << 10;
 
-/// What is read from a stream at once: a frame that claims to be huge costs memory only as its bytes arrive, and one
-/// that is under way shows often enough that its sender lives.
+/// Large frames are read in chunks of this size. Memory is thus allocated only as data arrives, and each chunk shows
+/// that the sender is alive.
 const READ_CHUNK_BYTES: usize = 128 << 10;
 
 const HEADER_BYTES: usize = 8;
 
-/// What a frame usually takes at most beside its bulk.
+/// The typical maximum size of a frame, excluding its bulk data.
 const OVERHEAD_BYTES: usize = 64;
 
-/// One unit on a stream between two nodes.
+/// A message on a connection between two nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Frame {
-    /// The first frame of the node that dialled.
+    /// The handshake, which is the first frame in each direction.
     Hello(Hello),
     /// Asks the other end to show that it is alive.
     Ping {
-        /// The sender's disk is nearly full. It stands behind the frame, where the first builds of this version do not
-        /// look.
+        /// Whether the sender's disk is nearly full. Encoded as a trailing byte, which older versions ignore.
         #[serde(skip)]
         disk_is_low: bool,
         /// Follows the frame after a zero byte, unless the disk is nearly full. Older versions ignore it.
@@ -82,36 +81,36 @@ pub(crate) enum Frame {
         // Boxed: the other frames are small.
         message: Box<WireMessage>,
     },
-    /// A command for the receiver to propose, if it leads the group; dropped otherwise: its session resends it.
+    /// A command forwarded to the group's leader. Any other receiver drops it, and the session resends it.
     Propose {
         group: GroupId,
         command: Bytes,
     },
-    /// About a disk that is new to the group.
+    /// A probation or bootstrap message for the group.
     Probation {
         group: GroupId,
         word: Word,
     },
-    /// The sender lacks this page of the snapshot that it was sent.
+    /// Requests a page of a snapshot that the sender has received.
     PageWanted {
         group: GroupId,
         place: PagePlace,
     },
-    /// What was asked for.
+    /// The response to `PageWanted`.
     Page {
         group: GroupId,
         place: PagePlace,
         contents: Bytes,
         index: Bytes,
     },
-    /// The answer to the hello of a node that the cluster has removed.
+    /// Rejects the handshake of a node that was removed from the cluster.
     Removed,
-    /// The first frame of an operator, and the answer to it. What is in it is none of replication's business.
+    /// An admin request or its response. The payload is opaque to replication.
     Operator {
         version: u32,
         payload: Bytes,
     },
-    /// About queues that live on one node. What is in it is none of replication's business.
+    /// A batch of peer messages for transient queues. The payload is opaque to replication.
     Mail {
         payload: Bytes,
     },
@@ -126,7 +125,7 @@ pub(crate) enum Frame {
     Synced(LogPosition),
 }
 
-/// What mail waits under among the bulk: it belongs to no group.
+/// The placeholder group id under which [`Frame::Mail`] is queued for sending.
 const MAIL: GroupId = GroupId(0);
 
 /// Sends an operator's request, or the answer to one.
@@ -136,10 +135,10 @@ pub(crate) async fn operator_frame(stream: &mut (impl AsyncWrite + Unpin), paylo
     stream.flush().await
 }
 
-/// Reads the answer to an operator's request.
+/// Reads the response to an admin request.
 ///
 /// # Errors
-/// The stream's own; `InvalidData` for anything else than an answer.
+/// Returns I/O errors from the stream, and `InvalidData` for an unexpected frame or version.
 pub(crate) async fn read_operator_frame(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
     match Frame::read(stream, FRAME_BYTES_MAX, || {}).await? {
         Frame::Operator { version: WIRE_VERSION, payload } => Ok(payload),
@@ -147,7 +146,7 @@ pub(crate) async fn read_operator_frame(stream: &mut (impl AsyncRead + Unpin)) -
             let text = format!("the node speaks version {version} of the protocol between nodes, not {WIRE_VERSION}");
             Err(io::Error::new(io::ErrorKind::InvalidData, text))
         }
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the node does not answer")),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the node sent an unexpected response")),
     }
 }
 
@@ -155,20 +154,20 @@ pub(crate) async fn read_operator_frame(stream: &mut (impl AsyncRead + Unpin)) -
 pub(crate) struct Hello {
     pub version: u32,
     pub node: NodeId,
-    /// A fingerprint of those who founded the cluster: nodes of different clusters must not talk.
+    /// A fingerprint of the cluster's founders. Nodes with different fingerprints refuse each other.
     pub cluster: u64,
-    /// Where the node awaits the others: news to those that have just joined.
+    /// The sender's advertised peer address, which newly joined nodes may not know.
     pub address: String,
     pub belongs: Belongs,
-    /// See [`crate::level`]. It stands behind the frame, where the first builds of this version do not look.
+    /// The sender's feature level ([`crate::level`]). Encoded as trailing bytes, which older versions ignore.
     #[serde(skip)]
     pub level: u32,
-    /// Follows the level, where older versions do not read.
+    /// Log positions for rollback detection. Encoded after the level, and ignored by older versions.
     #[serde(skip)]
     pub starts: HelloStarts,
 }
 
-/// The Raft messages that travel. Raft's local ones have no place here.
+/// The Raft message types that are sent between nodes. Node-local types are excluded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MessageKind {
     Append,
@@ -229,7 +228,7 @@ impl MessageKind {
 }
 
 impl WireMessage {
-    /// `None` for a message that must not leave the node.
+    /// Converts a Raft message for sending. Returns `None` for node-local message types.
     pub(crate) fn from_raft(message: eraftpb::Message) -> Option<Self> {
         let kind = MessageKind::from_raft(message.msg_type)?;
         let mut message = message;
@@ -277,7 +276,7 @@ impl WireMessage {
         message
     }
 
-    /// About what the message takes of memory.
+    /// Returns the approximate size of the message in memory.
     pub(crate) fn bytes(&self) -> usize {
         let entries = self.entries.iter().map(|entry| size_of::<LogEntry>() + entry.data.len());
         let snapshot = self.snapshot.as_ref().map_or(0, |snapshot| {
@@ -287,8 +286,8 @@ impl WireMessage {
         size_of::<Self>() + entries.sum::<usize>() + snapshot + self.context.len()
     }
 
-    /// Whether Raft can take the message without a contradiction in itself: consecutive entries right after `index`,
-    /// a snapshot exactly where one belongs. What fails this came from a broken peer.
+    /// Returns whether the message is well formed. Its entries must be valid and follow `index` consecutively, and only
+    /// a snapshot message may and must carry a snapshot. A failure indicates a faulty peer.
     pub(crate) fn is_consistent(&self) -> bool {
         let consecutive = self
             .entries
@@ -314,13 +313,13 @@ pub(crate) fn entry_from_raft(entry: &eraftpb::Entry) -> LogEntry {
 pub(crate) fn entry_to_raft(entry: &LogEntry) -> eraftpb::Entry {
     let (entry_type, data) = match change_of(entry) {
         Some(Ok(change)) => (eraftpb::EntryType::EntryConfChangeV2, change.encode().into()),
-        // One that does not decode is refused where it arrives.
+        // `is_consistent` has already rejected membership entries that do not decode.
         Some(Err(_)) | None => (eraftpb::EntryType::EntryNormal, entry.data.clone()),
     };
     eraftpb::Entry { entry_type, term: entry.term.0, index: entry.index.0, data, ..Default::default() }
 }
 
-/// The change of members that an entry holds, if it is of that kind.
+/// Decodes the membership change in `entry`, or returns `None` if the entry is a command.
 fn change_of(entry: &LogEntry) -> Option<Result<MemberChange, postcard::Error>> {
     (entry.kind == EntryKind::Members).then(|| postcard::from_bytes(&entry.data))
 }
@@ -330,7 +329,7 @@ pub(crate) fn members_to_raft(members: &Members) -> eraftpb::ConfState {
     eraftpb::ConfState { voters: ids(&members.voters), learners: ids(&members.learners), ..Default::default() }
 }
 
-/// Sorted, so that all nodes have the same list.
+/// Converts Raft's configuration to sorted member lists, which are identical on all nodes.
 pub(crate) fn members_from_raft(state: &eraftpb::ConfState) -> Members {
     let nodes = |ids: &[u64]| {
         let mut nodes: Vec<NodeId> = ids.iter().copied().map(NodeId).collect();
@@ -360,8 +359,8 @@ pub(crate) fn snapshot_to_raft(snapshot: &Snapshot) -> eraftpb::Snapshot {
 }
 
 impl Frame {
-    /// The group whose data this frame carries, if it is one of those that must stay in order among themselves and may
-    /// be large. An append without entries is one too: it refers to those before it.
+    /// Returns the frame's group if it is a bulk frame. Bulk frames may be large and must stay in order. An empty
+    /// append is also bulk, because it refers to earlier appends.
     pub(crate) fn bulk_of(&self) -> Option<GroupId> {
         match self {
             Self::Propose { group, .. } | Self::Page { group, .. } => Some(*group),
@@ -391,7 +390,7 @@ impl Frame {
         }
     }
 
-    /// About how large the frame is, if it is one of those that may be.
+    /// Returns the approximate size of the frame's variable-length data, or 0 if it has none.
     pub(crate) fn bulk_bytes(&self) -> usize {
         match self {
             Self::Raft { message, .. } => message.bytes(),
@@ -402,9 +401,9 @@ impl Frame {
         }
     }
 
-    /// The frame as it goes on the stream.
+    /// Encodes the frame with its length and checksum.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        // Without asking for memory again and again.
+        // Preallocate to avoid repeated reallocation.
         let mut bytes = Vec::with_capacity(OVERHEAD_BYTES + self.bulk_bytes());
         bytes.resize(HEADER_BYTES, 0);
         let mut bytes = postcard::to_io(self, bytes).expect("plain structs in memory always encode");
@@ -425,11 +424,10 @@ impl Frame {
         bytes
     }
 
-    /// Reads the next frame, of `bytes_max` at most. Calls `moving` whenever a part of it has arrived and more is to
-    /// come: a large one may take long.
+    /// Reads one frame of at most `bytes_max` bytes. Calls `on_progress` after each chunk except the last.
     ///
     /// # Errors
-    /// The stream's own; `InvalidData` for a frame that is too large, damaged or unknown.
+    /// Returns I/O errors from the stream, and `InvalidData` for an oversized, corrupt or unknown frame.
     pub(crate) async fn read(
         stream: &mut (impl AsyncRead + Unpin),
         bytes_max: usize,
@@ -439,7 +437,7 @@ impl Frame {
         let len = stream.read_u32_le().await? as usize;
         let crc = stream.read_u32_le().await?;
         if len > bytes_max {
-            return Err(invalid("a frame between nodes is larger than any may be"));
+            return Err(invalid("a frame between nodes exceeds the size limit"));
         }
         let mut payload = Vec::new();
         while payload.len() < len {

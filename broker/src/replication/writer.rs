@@ -1,4 +1,4 @@
-//! The task that owns the write-ahead log: one batch at a time, written, synced, reported.
+//! The task that owns the write-ahead log. It writes, syncs and reports one batch at a time.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ use crate::{
     storage::{Pages, Record, StorageError, Wal},
 };
 
-/// The longest that a chaos point holds a sync: far less than a disk that stalls.
+/// The maximum fsync delay added by a chaos point. Far below the limit for a stalled disk.
 const FLUSH_DELAY_MAX: Duration = Duration::from_millis(100);
 
-/// The search for groups that pin old segments visits every group. It waits until the batches since the last search
-/// have paid for it at these rates, so that the cost of a batch does not grow with the number of idle groups.
+/// Limits how often all groups are scanned for pinned segments. Each batch earns credit for this many groups, plus one
+/// per `BYTES_PER_SCANNED_GROUP` written. So the cost per batch does not grow with the number of idle groups.
 const GROUPS_SCANNED_PER_BATCH: usize = 32;
 const BYTES_PER_SCANNED_GROUP: usize = 256;
 
@@ -70,7 +70,8 @@ pub(crate) async fn run<P: Platform>(
     }
 }
 
-/// The sync may come late. Planted bugs: it never comes, or `early` hears of it before.
+/// Writes and syncs in separate steps, with a delay if `late` is set. Planted bugs skip the fsync, or report completion
+/// to `early` before it.
 async fn write_then_sync<P: Platform>(
     platform: &P,
     wal: &mut Wal<P::Disk>,
@@ -88,7 +89,8 @@ async fn write_then_sync<P: Platform>(
     if platform.sabotaged(Sabotage::SkipSync) { Ok(()) } else { wal.sync().await }
 }
 
-/// What only older snapshots name than those that are durable now can go, and with it the files that nobody needs.
+/// Releases the pages of superseded snapshots and deleted groups once `records` are durable, and frees unused page
+/// files.
 async fn tidy<P: Platform>(platform: &P, pages: &Pages<P::Disk>, records: &[Record]) -> Result<(), StorageError> {
     let mut changed = false;
     for record in records {
@@ -103,7 +105,8 @@ async fn tidy<P: Platform>(platform: &P, pages: &Pages<P::Disk>, records: &[Reco
     if changed { pages.sweep().await } else { Ok(()) }
 }
 
-/// Leaves room for a restart, and on a disk that is nearly full removes all that nobody needs.
+/// Rolls an oversized segment, so that a restart needs little space. If the disk is nearly full, also deletes unused
+/// and spare files.
 async fn give_back<D: Disk>(wal: &mut Wal<D>, pages: &Pages<D>) -> Result<(), StorageError> {
     if pages.room().is_limited() {
         wal.end_long_segment().await?;
@@ -115,15 +118,15 @@ async fn give_back<D: Disk>(wal: &mut Wal<D>, pages: &Pages<D>) -> Result<(), St
     Ok(())
 }
 
-/// Cuts off what comes after the first group's records, if there is more: one group's log does not wait for another's,
-/// but what one ready of a group writes belongs together.
+/// Splits off the records that follow those of the first group, if any. Groups are independent, but the records of one
+/// `Ready` must be written atomically.
 fn second_half(records: &mut Vec<Record>) -> Option<Vec<Record>> {
     let first = records.first()?.group();
     let border = records.iter().position(|record| record.group() != first)?;
     Some(records.split_off(border))
 }
 
-/// A driver that is gone needs no report.
+/// Sends `input` to the driver, unless the driver has stopped.
 fn report(inputs: &mpsc::UnboundedSender<Input>, input: Input) {
     inputs.send(input).ok();
 }

@@ -1,6 +1,7 @@
-//! Who may do what: users, their passwords and tags, and what they may do in each virtual host.
+//! Access control: users, their passwords and tags, and their permissions in each virtual host.
 //!
-//! A node's settings name users too. Those may do everything, until one of that name is made here.
+//! A node's configuration can also define users. A configured user has full access until a user with the same name is
+//! created here.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +15,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::level;
 
-/// Bytes of salt before a password's digest.
+/// The length in bytes of the salt that precedes a password digest.
 const SALT: usize = 4;
 
-/// A user who was made while the cluster ran.
+/// A user created at runtime and stored in the cluster metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct User {
-    /// As RabbitMQ stores it (salt, and the digest of salt and password), or as Argon2. Empty: no password lets anybody
-    /// in.
+    /// The password hash, in RabbitMQ's format (the salt, then the digest of salt and password) or as Argon2. An empty
+    /// value disables password login.
     pub password: Vec<u8>,
     pub hashing: Hashing,
-    /// What the user may do over HTTP.
+    /// The tags that control the user's access to the HTTP API.
     pub tags: Vec<String>,
 }
 
@@ -33,24 +34,24 @@ pub enum Hashing {
     #[default]
     Sha256,
     Sha512,
-    /// Argon2id; what is stored has its parameters and its salt in it (the PHC string format).
+    /// Argon2id, stored in the PHC string format, which includes the parameters and the salt.
     Argon2,
 }
 
-/// How often Argon2 goes over its memory.
+/// The Argon2 time cost: the number of passes over its memory.
 const PASSES: u32 = 2;
-/// More than this no stored password may ask for, in KiB: each login would take as much.
+/// The maximum memory cost of a stored Argon2 hash, in KiB. Every login would allocate this much.
 const ARGON2_MEMORY_MAX: u32 = 1 << 20;
-/// The same of passes.
+/// The maximum number of passes of a stored Argon2 hash.
 const ARGON2_PASSES_MAX: u32 = 100;
 
 impl Hashing {
-    /// Whether a check takes long, on purpose.
+    /// Returns whether verifying a password is deliberately slow.
     pub(crate) fn is_slow(self) -> bool {
         self == Self::Argon2
     }
 
-    /// What is stored of a password that takes `memory` KiB to check.
+    /// Hashes a password with Argon2id at a memory cost of `memory` KiB.
     pub(crate) fn argon2(salt: &[u8], password: &[u8], memory: u32) -> Vec<u8> {
         let params = Params::new(memory, PASSES, 1, None).expect("a node uses 8 KiB at least");
         let salt = SaltString::encode_b64(salt).expect("16 bytes are a salt");
@@ -77,12 +78,12 @@ impl User {
         Self { password, hashing, tags }
     }
 
-    /// What a node must understand to know this user: see [`crate::level`].
+    /// Returns the feature level that a node needs to store this user. See [`crate::level`].
     pub(super) fn level(&self) -> u32 {
         if self.hashing == Hashing::Argon2 { level::ARGON2 } else { 0 }
     }
 
-    /// Whether what is stored can be checked, in reasonable time and memory.
+    /// Returns whether the stored hash is well-formed and can be verified within the time and memory limits.
     pub(crate) fn is_sound(&self) -> bool {
         self.hashing != Hashing::Argon2
             || self.password.is_empty()
@@ -105,12 +106,12 @@ impl User {
     }
 }
 
-/// Takes as long for a wrong first byte as for a wrong last one, so that a secret cannot be guessed byte by byte.
+/// Compares in constant time, so that a timing attack cannot recover a secret byte by byte.
 pub(crate) fn equal_in_constant_time(expected: &[u8], given: &[u8]) -> bool {
     expected.len() == given.len() && expected.iter().zip(given).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
 }
 
-/// What somebody wants to do with a queue or an exchange.
+/// A type of access to a queue or an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Right {
     Configure,
@@ -128,8 +129,8 @@ impl Right {
     }
 }
 
-/// Of which names a user may do what in a virtual host: regular expressions, found anywhere in the name. An empty one
-/// fits the empty name only.
+/// A user's permissions in a virtual host, as unanchored regular expressions over queue and exchange names. An empty
+/// pattern matches only the empty name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permission {
     pub configure: String,
@@ -137,14 +138,14 @@ pub struct Permission {
     pub read: String,
 }
 
-/// With which routing keys a user may publish to a topic exchange, and bind to it.
+/// Patterns for the routing keys with which a user may publish (`write`) or bind (`read`) to a topic exchange.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicPermission {
     pub write: String,
     pub read: String,
 }
 
-/// A change of who may do what. `None` takes something away.
+/// A change to a user or a permission. A `None` value deletes the entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AccessChange {
     User { name: String, user: Option<User> },
@@ -153,7 +154,7 @@ pub enum AccessChange {
 }
 
 impl AccessChange {
-    /// Whom it is about.
+    /// Returns the name of the affected user.
     pub fn user(&self) -> &str {
         match self {
             Self::User { name, .. } => name,
@@ -165,13 +166,13 @@ impl AccessChange {
 /// All users and permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Access {
-    /// `None`: deleted, also if a node's settings name one.
+    /// Users by name. `None` marks a deleted user, and also disables a configured user with that name.
     users: BTreeMap<String, Option<User>>,
-    /// By user and virtual host.
+    /// Permissions, keyed by user and virtual host.
     permissions: BTreeMap<(String, String), Permission>,
-    /// By user, virtual host and exchange.
+    /// Topic permissions, keyed by user, virtual host and exchange.
     topics: BTreeMap<(String, String, String), TopicPermission>,
-    /// Counts changes, so that whoever remembers an answer knows when to ask again.
+    /// Incremented on every change, so that callers can invalidate cached access decisions.
     changes: u64,
 }
 
@@ -194,14 +195,14 @@ impl Access {
         }
     }
 
-    /// A virtual host is gone.
+    /// Removes all permissions for a deleted virtual host.
     pub(super) fn forget_vhost(&mut self, vhost: &str) {
         self.changes += 1;
         self.permissions.retain(|(_, of), _| of != vhost);
         self.topics.retain(|(_, of, _), _| of != vhost);
     }
 
-    /// What a node must understand to know all of them.
+    /// Returns the highest feature level that any user requires.
     pub(super) fn level(&self) -> u32 {
         self.users.values().flatten().map(User::level).max().unwrap_or_default()
     }
@@ -221,27 +222,27 @@ impl Access {
         xxh3_64(&postcard::to_stdvec(self).expect("maps, strings and integers always encode"))
     }
 
-    /// A user who was made or deleted while the cluster ran; the inner `None` is a deleted one.
+    /// Looks up a user created at runtime. Returns `Some(None)` if the user was deleted.
     pub fn user(&self, name: &str) -> Option<Option<&User>> {
         self.users.get(name).map(Option::as_ref)
     }
 
-    /// Those who were made while the cluster ran.
+    /// Iterates over the users created at runtime.
     pub fn users(&self) -> impl Iterator<Item = (&str, &User)> {
         self.users.iter().filter_map(|(name, user)| Some((name.as_str(), user.as_ref()?)))
     }
 
-    /// By user and virtual host.
+    /// Returns all permissions, keyed by user and virtual host.
     pub fn permissions(&self) -> &BTreeMap<(String, String), Permission> {
         &self.permissions
     }
 
-    /// By user, virtual host and exchange.
+    /// Returns all topic permissions, keyed by user, virtual host and exchange.
     pub fn topics(&self) -> &BTreeMap<(String, String, String), TopicPermission> {
         &self.topics
     }
 
-    /// Whether the user may do anything at all in the virtual host.
+    /// Returns whether the user may access the virtual host.
     pub fn may_enter(&self, user: &str, vhost: &str) -> bool {
         match self.users.get(user) {
             None => true,
@@ -250,7 +251,7 @@ impl Access {
         }
     }
 
-    /// Whether the user may do this with the queue or exchange called `name`.
+    /// Returns whether the user has `right` on the queue or exchange `name`.
     pub fn may(&self, user: &str, vhost: &str, right: Right, name: &str) -> bool {
         if !self.users.contains_key(user) {
             return true;
@@ -264,7 +265,8 @@ impl Access {
         fits(pattern, name)
     }
 
-    /// Whether the user may use this routing key with a topic exchange, which it may write to or read from.
+    /// Returns whether topic permissions allow the user to use `routing_key` on `exchange`. Access to the exchange
+    /// itself is checked separately.
     pub fn may_topic(&self, user: &str, vhost: &str, exchange: &str, right: Right, routing_key: &str) -> bool {
         let key = (user.to_owned(), vhost.to_owned(), exchange.to_owned());
         let Some(permission) = self.topics.get(&key) else { return true };
@@ -293,13 +295,13 @@ mod tests {
 
     #[test]
     fn a_password_is_checked_as_rabbitmq_stores_it() {
-        // The example of its documentation, for "test12".
+        // The hash of "test12" from RabbitMQ's documentation.
         let stored = BASE64_STANDARD.decode("kI3GCqW5JLMJa4iX1lo7X4D6XbYqlLgxIs30+P6tENUV2POR").expect("base64");
         let user = User::with_password([0x90, 0x8d, 0xc6, 0x0a], b"test12", Vec::new());
         assert_eq!(user.password, stored);
         assert!(user.knows(b"test12"));
         assert!(!user.knows(b"test123") && !user.knows(b""));
-        assert!(!User::default().knows(b""), "nobody logs in without a password");
+        assert!(!User::default().knows(b""), "an empty hash disables login");
         let long = User { hashing: Hashing::Sha512, ..user };
         assert!(!long.knows(b"test12"));
     }
@@ -320,7 +322,7 @@ mod tests {
         for (from, to) in [("m=16", "m=99999999"), ("t=2", "t=4000000"), ("$argon2id$", "argon2id")] {
             assert!(!like(from, to).is_sound(), "{to}");
         }
-        assert!(!User { password: Vec::new(), ..user }.knows(b""), "nobody logs in without a password");
+        assert!(!User { password: Vec::new(), ..user }.knows(b""), "an empty hash disables login");
     }
 
     #[test]
@@ -328,7 +330,7 @@ mod tests {
         let mut access = Access::default();
         assert!(
             access.may_enter("guest", "/") && access.may("guest", "/", Right::Configure, "orders"),
-            "a settings' user"
+            "a configured user has full access"
         );
         let user = |name: &str, user| AccessChange::User { name: name.into(), user };
         access.change(&user("app", Some(User::default())));
@@ -350,7 +352,7 @@ mod tests {
     fn topic_permissions_know_who_asks() {
         let mut access = Access::default();
         let may = |access: &Access, key| access.may_topic("ann", "/", "events", Right::Write, key);
-        assert!(may(&access, "any"), "without one all keys will do");
+        assert!(may(&access, "any"), "all keys are allowed by default");
         let permission = Some(TopicPermission { write: "^{username}\\.".into(), read: ".*".into() });
         let exchange = "events".to_owned();
         access.change(&AccessChange::Topics { user: "ann".into(), vhost: "/".into(), exchange, permission });

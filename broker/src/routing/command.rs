@@ -1,4 +1,4 @@
-//! What may be asked of the metadata, and what comes of it.
+//! The commands, outcomes and effects of the metadata state machine.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,53 +24,53 @@ pub struct MetaCommand {
 pub enum MetaOperation {
     /// The session's first operation. The metadata holds nothing on a session's behalf, so it changes nothing else.
     Start,
-    /// Changes nothing. Once it is applied on the asking node, that node's metadata holds everything that was
-    /// committed before it was asked: only then is "there is no such queue" true.
+    /// A no-op used as a read barrier. Once the proposing node has applied it, that node's metadata includes everything
+    /// committed before the proposal. Only then can the node report that a queue does not exist.
     Barrier,
-    /// [`MetaOperation::DeclareExchange`] as formats 1 and 2 said it.
+    /// The encoding of [`MetaOperation::DeclareExchange`] in formats 1 and 2.
     DeclareExchange2 {
         name: String,
         spec: ExchangeSpec2,
     },
-    /// `if_unused`: refuse while it has bindings.
+    /// Deletes an exchange. With `if_unused`, fails if the exchange has bindings.
     DeleteExchange {
         name: String,
         if_unused: bool,
     },
-    /// [`MetaOperation::DeclareQueue`] as formats 1 and 2 said it.
+    /// The encoding of [`MetaOperation::DeclareQueue`] in formats 1 and 2.
     DeclareQueue2 {
         name: String,
         spec: QueueSpec2,
         placement: Placement,
     },
-    /// Deletes the queue only if its group is still `group`, so that a queue deleted and declared anew meanwhile is
-    /// left alone. Whether it may be deleted, its own log has decided.
+    /// Deletes the queue only if its group is still `group`, so that a newer queue with the same name is unaffected.
+    /// The conditions for deletion were already checked through the queue's own log.
     DeleteQueue {
         name: String,
         group: GroupId,
     },
-    /// What formats 1 and 2 said for [`MetaOperation::Bind`].
+    /// The encoding of [`MetaOperation::Bind`] in formats 1 and 2.
     Bind2 {
         exchange: String,
         queue: String,
         routing_key: String,
     },
-    /// What formats 1 and 2 said for [`MetaOperation::Unbind`].
+    /// The encoding of [`MetaOperation::Unbind`] in formats 1 and 2.
     Unbind2 {
         exchange: String,
         queue: String,
         routing_key: String,
     },
-    /// The node, which awaits the others at `address`, belongs to the cluster from now on.
+    /// Adds a node to the cluster. `address` is the address on which it accepts peer connections.
     AddMember {
         node: NodeId,
         address: String,
     },
-    /// The node does not belong to the cluster any more, and never will again.
+    /// Removes a node from the cluster permanently.
     RemoveMember {
         node: NodeId,
     },
-    /// Names the cluster, if it has no name yet.
+    /// Sets the cluster id, if it is not set yet.
     Name {
         cluster: u64,
     },
@@ -78,19 +78,20 @@ pub enum MetaOperation {
         name: String,
         spec: ExchangeSpec,
     },
-    /// A replicated queue. `placement` is the proposer's choice and counts only if the queue does not exist yet.
+    /// Declares a replicated queue. The proposer chooses `placement`, which is ignored if the queue exists.
     DeclareQueue {
         name: String,
         spec: QueueSpec,
         placement: Placement,
     },
-    /// A queue that lives on the session's node alone, where it is there already, and goes with the session.
+    /// Registers a transient queue that the session's node has already created locally. The queue is deleted when the
+    /// session ends.
     DeclareTransient {
         name: String,
         spec: QueueSpec,
-        /// The session's own choice.
+        /// The queue's id, chosen by the declaring session.
         group: GroupId,
-        /// The connection that it is exclusive to.
+        /// The owning connection, if the queue is exclusive.
         connection: Option<u64>,
     },
     Bind {
@@ -101,11 +102,11 @@ pub enum MetaOperation {
         exchange: String,
         binding: Binding,
     },
-    /// The session's node was silent for too long: what lives with the session is gone.
+    /// Deletes the transient queues of the session `lost`, whose node has been unreachable for too long.
     GiveUp {
         lost: Session,
     },
-    /// Makes the exchanges that every virtual host begins with.
+    /// Adds a virtual host by creating its predeclared exchanges.
     AddVhost {
         name: String,
     },
@@ -113,7 +114,7 @@ pub enum MetaOperation {
     RemoveVhost {
         name: String,
     },
-    /// `None` deletes the policy.
+    /// Creates or replaces a policy. `None` deletes it.
     SetPolicy {
         key: PolicyKey,
         policy: Option<Policy>,
@@ -127,7 +128,7 @@ pub enum MetaOperation {
 }
 
 impl MetaOperation {
-    /// What a node must understand to apply it: see [`crate::level`].
+    /// Returns the feature level that a node needs to apply this operation. See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         match self {
             Self::Access(AccessChange::User { user: Some(user), .. }) => user.level(),
@@ -139,11 +140,11 @@ impl MetaOperation {
     }
 }
 
-/// What became of an operation.
+/// The result of a metadata operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetaOutcome {
     Done,
-    /// The queue exists, equivalent to what was asked.
+    /// The queue was created, or already existed with an equivalent declaration.
     Queue {
         group: GroupId,
         created: bool,
@@ -155,21 +156,22 @@ pub enum MetaOutcome {
     Missed,
 }
 
-/// What applying a command asks of the world. The same on every replica.
+/// An output of applying a metadata command. All replicas produce the same effects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MetaEffect {
     /// Operation `sequence` of `session` has been applied, with this result.
     Outcome { session: Session, sequence: u64, outcome: MetaOutcome },
-    /// Every node opens the queue's group: `voters` vote, `learners` follow. Policies have had their say in `spec`.
+    /// A replicated queue was created, and every node opens its Raft group with `placement`. Policies are already
+    /// applied to `spec`.
     QueueCreated { group: GroupId, name: String, spec: QueueSpec, placement: Placement },
     /// Every node closes the queue's group and forgets its data, if it has any.
     QueueDeleted { group: GroupId },
-    /// The queue went with the session that it lived with.
+    /// A transient queue was deleted because its session ended or was declared lost.
     QueueLost { group: GroupId },
-    /// Every node connects to the new one.
+    /// A node joined the cluster. Every other node connects to it.
     MemberAdded { node: NodeId, address: String },
-    /// The cluster is called like this, for ever.
+    /// The cluster was assigned its permanent id.
     Named { cluster: u64 },
-    /// The session is over: a later one of its node has begun, or the node was removed.
+    /// The session ended because its node restarted or was removed.
     SessionEnded { session: Session },
 }

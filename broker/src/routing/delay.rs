@@ -1,26 +1,26 @@
-//! Exchanges of type `x-delayed-message`, as RabbitMQ's plugin has them: each keeps what is to come later in a queue of
-//! its own, which exists from the first such message on and goes with its exchange.
+//! Exchanges of type `x-delayed-message`, as in RabbitMQ's plugin. Each exchange stores delayed messages in a dedicated
+//! queue. The queue is created for the first delayed message and deleted with the exchange.
 
 use super::{Arguments, ExchangeSpec, QueueSpec, Refusal, Value, full_name, split};
 
-/// The type's name.
+/// The name of the delayed exchange type.
 pub(super) const TYPE: &str = "x-delayed-message";
 
-/// The argument of such an exchange that says how it routes what is due.
+/// The argument of a delayed exchange that sets the exchange type used to route due messages.
 pub(super) const INNER_TYPE: &str = "x-delayed-type";
 
-/// The header that says how many milliseconds a message is to wait. It is negative once the time has come.
+/// The header with a message's delay in milliseconds. The value is negated once the delay has elapsed.
 pub(crate) const DELAY: &str = "x-delay";
 
-/// The argument of a queue that keeps messages for the exchange that it names. No client can ask for it.
+/// The internal queue argument that names the delayed exchange that owns the queue. Clients cannot set it.
 pub(super) const WAITS_FOR: &str = "x-delayed-exchange";
 
-/// How long a message with these headers is to wait, in milliseconds, if it is to wait at all.
+/// Returns the delay in milliseconds that `headers` request, if any.
 pub(super) fn delay(headers: &Arguments) -> Option<u64> {
     headers.get(DELAY).and_then(ahead)
 }
 
-/// A delay that is not over: a positive one, as a number of any kind or as text.
+/// Parses an `x-delay` value given as a number or a string. Returns `None` unless it is positive.
 pub(crate) fn ahead(delay: &Value) -> Option<u64> {
     let delay = match delay {
         Value::Integer(number) => *number,
@@ -31,7 +31,7 @@ pub(crate) fn ahead(delay: &Value) -> Option<u64> {
     u64::try_from(delay).ok().filter(|delay| *delay > 0)
 }
 
-/// The queue in which an exchange keeps what is to come later, by its full name.
+/// Returns the full name and the spec of the queue that stores the delayed messages of `exchange`.
 pub(crate) fn waiting_queue(exchange: &str) -> (String, QueueSpec) {
     let (vhost, name) = split(exchange);
     let arguments = [(WAITS_FOR.to_owned(), Value::text(name))].into_iter().collect();
@@ -39,28 +39,28 @@ pub(crate) fn waiting_queue(exchange: &str) -> (String, QueueSpec) {
 }
 
 impl QueueSpec {
-    /// The exchange that the queue keeps messages for until they are due.
+    /// Returns the delayed exchange whose messages this queue stores, if any.
     pub fn waits_for(&self) -> Option<&str> {
         self.arguments.get(WAITS_FOR).and_then(Value::as_text)
     }
 }
 
 impl ExchangeSpec {
-    /// Whether the exchange keeps a message for as long as its headers say.
+    /// Returns whether this is an `x-delayed-message` exchange.
     pub fn is_delayed(&self) -> bool {
         self.arguments.contains_key(INNER_TYPE)
     }
 
-    /// The type as clients call it.
+    /// Returns the name of the exchange type as clients declare it.
     pub fn type_name(&self) -> String {
         if self.is_delayed() { TYPE.to_owned() } else { self.kind.to_string() }
     }
 }
 
-/// The type that routes what is due: `type_name`, or for [`TYPE`] what the arguments say.
+/// Returns the exchange type used for routing: `x-delayed-type` for a delayed exchange, and otherwise `type_name`.
 ///
 /// # Errors
-/// 406 for a delayed exchange whose arguments name no type.
+/// Returns 406 if a delayed exchange has no valid `x-delayed-type`.
 pub(super) fn routing_type<'a>(type_name: &'a str, arguments: &'a Arguments) -> Result<&'a str, Refusal> {
     if type_name != TYPE {
         return Ok(type_name);

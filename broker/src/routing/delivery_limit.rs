@@ -1,24 +1,25 @@
-//! How often a queue lets a message come back: by its declaration, by policies, or else by default.
+//! Determines a queue's delivery limit from its declaration, its policies or the default.
 //!
-//! The default is that of the node through which the queue was declared, and is stored among its arguments. So all
-//! replicas agree on it, and a queue that began without one never gets one by an upgrade. It counts only while the
-//! queue has a dead-letter exchange: a confirmed message is not dropped by a limit that nobody asked for.
+//! The declaring node stores its default among the queue's arguments. All replicas therefore agree on it, and an
+//! upgrade never adds a limit to an existing queue. The default applies only while the queue has a dead-letter
+//! exchange, so an implicit limit never drops a confirmed message.
 
 use super::{Arguments, Policies, QueueSpec, Value, queue::is_quorum, quorum_defaults};
 
-/// A negative one is none.
+/// The queue argument for the delivery limit. A negative value means no limit.
 pub(crate) const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
-/// The default. Where it is stored, the client has named no [`DELIVERY_LIMIT`]. No client may name it.
+/// The internal argument that stores the default limit. It is present only if the client did not set
+/// [`DELIVERY_LIMIT`]. Clients cannot set it.
 pub(super) const DEFAULT: &str = "x-warren-default-delivery-limit";
 
 impl QueueSpec {
-    /// What to store of a new queue, where quorum queues have the limit `default`.
+    /// Returns the spec to store for a new queue. A quorum queue that declares no delivery limit gets `default`.
     pub(crate) fn with_default_limit(&self, default: u32, policies: &Policies, (vhost, name): (&str, &str)) -> Self {
         let mut spec = self.clone();
         if is_quorum(&self.arguments) && !self.arguments.contains_key(DELIVERY_LIMIT) {
             spec.arguments.insert(DEFAULT.to_owned(), Value::Integer(default.into()));
-            // A queue begins with the lower one of this and a policy's.
+            // Set the limit only if no policy does, because a new queue starts with the lower of the two values.
             if policies.numbers(vhost, name, &self.arguments, DELIVERY_LIMIT).next().is_none()
                 && policies.has_dead_letters(vhost, name, &self.arguments)
             {
@@ -28,7 +29,7 @@ impl QueueSpec {
         spec
     }
 
-    /// The arguments as the client gave them.
+    /// Returns the arguments that the client declared, without the internal ones added by the broker.
     pub(crate) fn declared_arguments(&self) -> Arguments {
         let mut arguments = self.arguments.clone();
         arguments.retain(|name, _| !quorum_defaults::FLAGS.contains(&name.as_str()));
@@ -40,8 +41,9 @@ impl QueueSpec {
 }
 
 impl Policies {
-    /// The limit of a queue with the `stored` arguments. Policies count for quorum queues only, as in RabbitMQ: by one
-    /// for all queues, others would lose messages that nobody meant.
+    /// Returns the effective delivery limit of a queue with the `stored` arguments. As in RabbitMQ, a policy's limit
+    /// applies only to quorum queues. Otherwise a catch-all policy would unintentionally drop messages from classic
+    /// queues.
     pub(crate) fn delivery_limit(&self, vhost: &str, name: &str, stored: &Arguments) -> Option<i64> {
         let number = |argument| stored.get(argument).and_then(Value::as_integer);
         let default = number(DEFAULT);
@@ -51,7 +53,8 @@ impl Policies {
         lowest.or(default.filter(|_| self.has_dead_letters(vhost, name, stored))).filter(|limit| *limit >= 0)
     }
 
-    /// Whether the queue's limit, if it has one, is the default: neither its declaration nor a policy names one.
+    /// Returns whether the queue uses the default delivery limit, because neither its declaration nor a policy sets a
+    /// limit.
     pub(crate) fn limits_by_default(&self, vhost: &str, name: &str, stored: &Arguments) -> bool {
         stored.contains_key(DEFAULT) && self.numbers(vhost, name, stored, DELIVERY_LIMIT).next().is_none()
     }
@@ -94,7 +97,7 @@ mod tests {
             ("quorum", Some(-1), Some(50), Some(50)),
             ("quorum", Some(3), Some(-1), Some(3)),
         ] {
-            // Whichever policy there was when the queue was declared.
+            // The result must not depend on the policy that existed when the queue was declared.
             for at_first in [None, Some(7)] {
                 let spec = spec(kind, declared);
                 let stored = spec.with_default_limit(20, &policies(at_first), ("/", "q"));

@@ -1,4 +1,4 @@
-//! An exchange: what was declared, what is bound to it, and how it chooses among its bindings.
+//! Exchanges: their declarations, their bindings, and how messages are matched against the bindings.
 
 use std::collections::BTreeSet;
 
@@ -13,32 +13,32 @@ use super::{
     trie::{ROOT, Trie},
 };
 
-/// The argument that names where a message goes that an exchange has no binding for.
+/// The argument that names the exchange that receives messages that match no binding.
 pub const ALTERNATE_EXCHANGE: &str = "alternate-exchange";
 
-/// What a declaration says about an exchange. All metadata is replicated and durable; the flag is kept so that a
-/// redeclaration can be compared with it.
+/// The declared properties of an exchange. All metadata is replicated and durable, so `durable` is stored only to check
+/// redeclarations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExchangeSpec {
     pub kind: ExchangeKind,
     pub durable: bool,
-    /// The exchange goes when its last binding goes.
+    /// The exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
-    /// Clients cannot publish to it: only what is bound to it can.
+    /// Clients cannot publish to the exchange. It receives messages only from other exchanges.
     pub internal: bool,
     pub arguments: Arguments,
 }
 
 impl ExchangeSpec {
-    /// A durable exchange without further ado.
+    /// Returns the spec of a durable exchange with no other flags or arguments.
     pub fn durable(kind: ExchangeKind) -> Self {
         Self { kind, durable: true, auto_delete: false, internal: false, arguments: Arguments::new() }
     }
 
-    /// The same as it was declared, with the name of its type.
+    /// Sets the exchange kind from `type_name` and validates the declaration.
     ///
     /// # Errors
-    /// 503 for a type that does not exist here; 406 for arguments that do not fit the type or are no names.
+    /// Returns 503 for an unknown type, and 406 for invalid arguments.
     pub fn declared(self, name: &str, type_name: &str) -> Result<Self, Refusal> {
         let kind = ExchangeKind::from_name(delay::routing_type(type_name, &self.arguments)?)?;
         let spec = Self { kind, ..self };
@@ -46,8 +46,10 @@ impl ExchangeSpec {
         Ok(spec)
     }
 
+    /// Checks that this redeclaration is equivalent to `current`.
+    ///
     /// # Errors
-    /// 406 for the first difference, in RabbitMQ's words.
+    /// Returns 406 with RabbitMQ's text for the first difference.
     pub fn equivalent(&self, name: &str, current: &Self) -> Result<(), Refusal> {
         let types = (self.type_name(), current.type_name());
         if types.0 != types.1 {
@@ -65,7 +67,7 @@ impl ExchangeSpec {
         Refusal::compare_argument(ALTERNATE_EXCHANGE, "exchange", name, &self.arguments, &current.arguments)
     }
 
-    /// Whatever else the arguments say is the application's own, and changes nothing, as in RabbitMQ.
+    /// Validates the known arguments. Unknown arguments are ignored, as in RabbitMQ.
     fn check(&self, name: &str, type_name: &str) -> Result<(), Refusal> {
         let wrong = |argument: &str, why: &str| {
             let text = format!("invalid arg '{argument}' for exchange {}: {why}", Named(name));
@@ -80,7 +82,7 @@ impl ExchangeSpec {
         Ok(())
     }
 
-    /// The arguments as a client of its virtual host gives them.
+    /// Returns the arguments as the client declared them, without the virtual host prefix on the alternate exchange.
     pub(crate) fn declared_arguments(&self) -> Arguments {
         let mut arguments = self.arguments.clone();
         if let Some(alternate) = self.alternate() {
@@ -89,13 +91,13 @@ impl ExchangeSpec {
         arguments
     }
 
-    /// Where a message goes that no binding takes.
+    /// Returns the declared alternate exchange, which receives messages that match no binding.
     pub fn alternate(&self) -> Option<&str> {
         self.arguments.get(ALTERNATE_EXCHANGE).and_then(super::Value::as_text)
     }
 }
 
-/// What a binding leads to.
+/// The destination of a binding.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Destination {
     Queue(String),
@@ -110,7 +112,7 @@ impl Destination {
     }
 }
 
-/// A binding of an exchange. Ordered by destination first, so that all that lead to one stand together.
+/// A binding of an exchange. Bindings sort by destination first, so all bindings to one destination are adjacent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Binding {
     pub to: Destination,
@@ -121,18 +123,19 @@ pub struct Binding {
 #[derive(Clone, Debug)]
 pub struct Exchange {
     pub spec: ExchangeSpec,
-    /// What a policy says for [`ExchangeSpec::alternate`].
+    /// The alternate exchange set by a policy.
     pub(super) ruled_alternate: Option<String>,
     bindings: BTreeSet<Binding>,
     index: Index,
 }
 
-/// The bindings as the exchange's kind looks them up. Several may differ in their arguments only, so they are counted.
+/// The lookup structure for an exchange's bindings. Destinations are reference-counted, because bindings can differ in
+/// their arguments alone.
 #[derive(Clone, Debug)]
 enum Index {
-    /// One step: the key.
+    /// A trie of depth 1, keyed by routing key.
     Direct(Trie<String>),
-    /// No step at all.
+    /// A trie with all destinations at the root.
     Fanout(Trie<()>),
     Topic(Topics),
     Headers(Headers),
@@ -149,7 +152,7 @@ impl Exchange {
         Self { spec, ruled_alternate: None, bindings: BTreeSet::new(), index }
     }
 
-    /// Where a message goes that no binding takes: as was declared, or else as a policy says.
+    /// Returns the effective alternate exchange. The declaration takes precedence over a policy.
     pub(super) fn alternate(&self) -> Option<&str> {
         self.spec.alternate().or(self.ruled_alternate.as_deref())
     }
@@ -158,7 +161,7 @@ impl Exchange {
         &self.bindings
     }
 
-    /// Whether the binding is new.
+    /// Adds a binding and returns whether it is new.
     pub(super) fn bind(&mut self, binding: &Binding) -> bool {
         let new = self.bindings.insert(binding.clone());
         if new {
@@ -167,7 +170,7 @@ impl Exchange {
         new
     }
 
-    /// Once for each binding, unless a bug is planted.
+    /// Adds a binding to the index. Called once per binding, except by a planted bug.
     pub(super) fn add_to_index(&mut self, binding: &Binding) {
         let Binding { to, routing_key, arguments } = binding;
         match &mut self.index {
@@ -178,7 +181,7 @@ impl Exchange {
         }
     }
 
-    /// Whether there was such a binding.
+    /// Removes a binding and returns whether it existed.
     pub(super) fn unbind(&mut self, binding: &Binding) -> bool {
         let known = self.bindings.remove(binding);
         if known {
@@ -199,13 +202,13 @@ impl Exchange {
         self.bindings.range(first..).take_while(|binding| binding.to == *to).cloned().collect()
     }
 
-    /// For a planted bug: also the bindings of others with the same keys.
+    /// Returns all bindings that share a routing key with a binding to `to`. Used only by a planted bug.
     pub(super) fn bindings_like_those_to(&self, to: &Destination) -> Vec<Binding> {
         let keys: BTreeSet<String> = self.bindings_to(to).into_iter().map(|binding| binding.routing_key).collect();
         self.bindings.iter().filter(|binding| keys.contains(&binding.routing_key)).cloned().collect()
     }
 
-    /// Where a message with these keys goes by this exchange's bindings, each once.
+    /// Returns the distinct destinations of the bindings that match these routing keys or headers.
     pub(super) fn matching<'a>(&'a self, routing_keys: &[&str], headers: &Arguments) -> BTreeSet<&'a Destination> {
         match &self.index {
             Index::Direct(keys) => {

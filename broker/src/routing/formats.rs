@@ -1,4 +1,5 @@
-//! What formats 1 and 2 stored: exchanges and queues with fewer properties, bindings of queues by their key alone.
+//! Metadata types of formats 1 and 2. Exchanges and queues had fewer properties, and a binding had only a queue and a
+//! routing key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +27,7 @@ impl From<ExchangeSpec2> for ExchangeSpec {
     }
 }
 
-/// Every queue was durable.
+/// A queue declaration in formats 1 and 2, in which every queue was durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec2 {
     pub group_size: Option<u32>,
@@ -52,7 +53,7 @@ struct QueueRecord2 {
     placement: Placement,
 }
 
-/// Clusters had no names.
+/// A format 1 metadata snapshot, which has no cluster id.
 #[derive(Deserialize)]
 pub(super) struct Saved1 {
     exchanges: BTreeMap<String, Exchange2>,
@@ -82,7 +83,7 @@ impl From<Saved1> for Saved2 {
 
 impl From<Saved2> for Saved {
     fn from(Saved2 { exchanges, queues, next_group, sessions, members, removed, cluster }: Saved2) -> Self {
-        // What is predeclared since then is there from now on.
+        // Start from the current predeclared exchanges, so that exchanges added after format 2 exist too.
         let mut saved = Self::predeclared();
         for (name, Exchange2 { spec, bindings }) in exchanges {
             let mut exchange = Exchange::new(spec.into());

@@ -1,6 +1,6 @@
-//! The headers exchange: bindings whose arguments match a message's headers.
+//! The headers exchange, which matches binding arguments against message headers.
 //!
-//! The conditions of all bindings are one trie, of which a message walks only the paths that it satisfies.
+//! The conditions of all bindings are stored in one trie. Routing visits only the paths that the message satisfies.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,10 @@ use super::{
 
 const MATCH: &str = "x-match";
 
+/// Validates the `x-match` argument of a binding.
+///
 /// # Errors
-/// 406 for an `x-match` that does not exist, in RabbitMQ's words.
+/// Returns 406 with RabbitMQ's text for an unknown value.
 pub(crate) fn check(arguments: &Arguments) -> Result<(), Refusal> {
     match arguments.get(MATCH) {
         None => Ok(()),
@@ -25,7 +27,7 @@ pub(crate) fn check(arguments: &Arguments) -> Result<(), Refusal> {
     }
 }
 
-/// A header's name and value. Void asks only that the header is there.
+/// A required header name and value. `Value::Void` requires only that the header is present.
 type Condition = (String, Value);
 
 #[derive(Clone, Debug, Default)]
@@ -36,12 +38,12 @@ impl Headers {
         paths(arguments).into_iter().for_each(|path| self.0.add(path, destination));
     }
 
-    /// Takes back one [`Self::add`].
+    /// Undoes one call to [`Self::add`].
     pub(super) fn remove(&mut self, arguments: &Arguments, destination: &Destination) {
         paths(arguments).into_iter().for_each(|path| self.0.remove(path, destination));
     }
 
-    /// Where a message with `headers` goes.
+    /// Returns the destinations of the bindings that match `headers`.
     pub(super) fn matching(&self, headers: &Arguments) -> BTreeSet<&Destination> {
         let satisfied =
             |(name, value): (&String, &Value)| [(name.clone(), Value::Void), (name.clone(), value.canonical())];
@@ -50,7 +52,7 @@ impl Headers {
         while let Some(place) = left.pop() {
             let node = self.0.at(place);
             found.extend(node.here.keys());
-            // Either may be many: the fewer ones are looked up among the others.
+            // Either set can be large, so iterate over the smaller set and look up in the larger.
             if node.next.len() < satisfied.len() {
                 left.extend(node.next.iter().filter(|(step, _)| satisfied.contains(step)).map(|(_, next)| next));
             } else {
@@ -61,7 +63,8 @@ impl Headers {
     }
 }
 
-/// A binding takes a message that satisfies all of one path. Names that begin with `x-` count only on demand.
+/// Converts a binding's arguments into trie paths. A message matches if it satisfies every condition of any one path.
+/// Names that start with `x-` are ignored unless `x-match` ends in `-with-x`.
 fn paths(arguments: &Arguments) -> Vec<Vec<Condition>> {
     let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
     let with_x = how.ends_with("-with-x");
@@ -86,7 +89,7 @@ mod tests {
         !index.matching(headers).is_empty()
     }
 
-    /// One binding by itself.
+    /// A reference implementation that matches a single binding without the trie.
     fn naive(arguments: &Arguments, headers: &Arguments) -> bool {
         let how = arguments.get(MATCH).and_then(Value::as_text).unwrap_or("all");
         let with_x = how.ends_with("-with-x");
@@ -141,7 +144,10 @@ mod tests {
             assert_eq!((matches(&with("all"), &headers), matches(&with("any"), &headers)), (all, any));
         }
         assert!(matches(&table(&[]), &table(&[])), "no arguments match everything");
-        assert!(!matches(&table(&[(MATCH, Value::text("any"))]), &table(&[])), "none of none is not one");
+        assert!(
+            !matches(&table(&[(MATCH, Value::text("any"))]), &table(&[])),
+            "`any` without conditions matches nothing"
+        );
     }
 
     #[test]

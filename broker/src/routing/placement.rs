@@ -1,4 +1,4 @@
-//! Which nodes vote in a new queue's group, and which only follow.
+//! Chooses the voters and learners of a new queue's Raft group.
 
 use std::collections::BTreeSet;
 
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::platform::NodeId;
 
-/// Voters of a queue that does not say how many it wants, as in RabbitMQ.
+/// The default number of voters of a queue, as in RabbitMQ.
 pub const DEFAULT_GROUP_SIZE: u32 = 3;
 
-/// The replicas of a queue, each list sorted. Every node of the cluster is in exactly one.
+/// The voters and learners of a queue. Both lists are sorted, and every cluster node is in exactly one of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Placement {
     pub voters: Vec<NodeId>,
@@ -17,7 +17,7 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// The same without `removed` nodes, as long as anybody votes then.
+    /// Returns the placement without the `removed` nodes, or unchanged if no voter would remain.
     pub(super) fn without(&self, removed: &BTreeSet<NodeId>) -> Self {
         let left = |nodes: &[NodeId]| nodes.iter().copied().filter(|node| !removed.contains(node)).collect();
         let placement = Self { voters: left(&self.voters), learners: left(&self.learners) };
@@ -25,14 +25,14 @@ impl Placement {
     }
 }
 
-/// Puts a new queue on `nodes`: `declaring`, the client's own node, votes, as do the nodes that follow it in the ring,
-/// up to `group_size`; the others follow as learners, so that every node can serve clients of the queue.
+/// Places a new queue on `nodes`. The client's node, `declaring`, and the next nodes in ring order become voters, up to
+/// `group_size`. All other nodes become learners, so that every node can serve the queue's clients.
 pub fn place(nodes: &[NodeId], declaring: NodeId, group_size: u32) -> Placement {
     place_around(nodes, &BTreeSet::new(), declaring, group_size)
 }
 
-/// The same, where nodes that are `away` only vote if there are too few others: a queue of two, one of them dead, would
-/// have no leader.
+/// Like [`place`], but `unreachable` nodes become voters only if there are too few other nodes. A queue with two
+/// voters, one of them down, could not elect a leader.
 pub(crate) fn place_around(nodes: &[NodeId], away: &BTreeSet<NodeId>, declaring: NodeId, group_size: u32) -> Placement {
     let mut nodes = nodes.to_vec();
     nodes.sort_unstable();

@@ -1,4 +1,4 @@
-//! Policies: what an operator says about queues and exchanges by their names, beside what applications declared.
+//! Policies, which add arguments to the queues and exchanges whose names match a pattern.
 
 use std::{
     collections::BTreeMap,
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::level;
 
-/// Whose word it is: an operator's limits count beside any other policy.
+/// Identifies a policy. An operator policy applies in addition to a regular policy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PolicyKey {
     pub operator: bool,
@@ -30,12 +30,12 @@ pub struct PolicyKey {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// A regular expression, found anywhere in the name.
+    /// An unanchored regular expression for queue or exchange names.
     pub pattern: String,
     pub applies_to: AppliesTo,
-    /// Of several that fit, the highest counts alone.
+    /// If several policies match, only the one with the highest priority applies.
     pub priority: i64,
-    /// Arguments without their `x-`.
+    /// The arguments that the policy sets, named without the `x-` prefix.
     pub definition: Arguments,
 }
 
@@ -45,14 +45,14 @@ pub enum AppliesTo {
     All,
     Queues,
     Exchanges,
-    /// Those that are declared with `x-queue-type: quorum`.
+    /// Queues declared with `x-queue-type: quorum`.
     QuorumQueues,
-    /// All others, whether they have replicas or not.
+    /// All queues not declared as quorum queues, whether or not they are replicated.
     ClassicQueues,
 }
 
 impl AppliesTo {
-    /// The type of a queue that was declared so.
+    /// Returns the type of a queue with the `declared` arguments.
     fn queue(declared: &Arguments) -> Self {
         if is_quorum(declared) { Self::QuorumQueues } else { Self::ClassicQueues }
     }
@@ -66,16 +66,16 @@ impl AppliesTo {
     }
 }
 
-/// What only a declaration can say, since a queue cannot change it later.
+/// Keys that a policy cannot set, because they are fixed when the queue is declared.
 const DECLARED_ONLY: [&str; 2] = ["queue-type", "quorum-initial-group-size"];
 
-/// What nodes before [`level::WIDER_POLICIES`] take from declarations only.
+/// Keys that nodes before [`level::WIDER_POLICIES`] accept only in declarations.
 const OF_ORDER: [&str; 2] = ["max-priority", "single-active-consumer"];
 
-/// Numbers: of several the lowest counts.
+/// The keys of numeric limits. If several sources set a limit, the lowest value applies.
 const LIMITS: [&str; 5] = ["message-ttl", "expires", "max-length", "max-length-bytes", "delivery-limit"];
 
-/// How RabbitMQ is to mirror classic queues. Every durable queue has replicas here.
+/// The prefix of RabbitMQ's mirroring keys. They are ignored, because Warren replicates every durable queue.
 const MIRRORING: &str = "ha-";
 
 /// Accepted from RabbitMQ 4 in either kind of policy. It has no effect: only an operator changes a queue's members.
@@ -91,11 +91,11 @@ const OVERFLOW: &str = "overflow";
 /// The cache of matches is emptied at this size, since deleted queues stay in it.
 const MATCHES_MAX: usize = 1 << 17;
 
-/// The winning policy by: operator policy or not, kind of object, and full name.
+/// A cache of the winning policy, keyed by the operator flag, the kind of object and its full name.
 type Matches = BTreeMap<(bool, u8, String), Option<PolicyKey>>;
 
 impl Policy {
-    /// What a node must understand to follow it: see [`level`].
+    /// Returns the feature level that a node needs to apply this policy. See [`level`].
     pub(super) fn level(&self, operator: bool) -> u32 {
         if operator && self.definition.contains_key(OVERFLOW) {
             return level::OPERATOR_OVERFLOW;
@@ -104,11 +104,13 @@ impl Policy {
         if is_wider || needs_rewriting(&self.pattern) { level::WIDER_POLICIES } else { 0 }
     }
 
+    /// Validates the policy.
+    ///
     /// # Errors
-    /// 406 for a pattern or a definition that means nothing here.
+    /// Returns 406 if the pattern or the definition is invalid or unsupported.
     pub fn check(&self, operator: bool) -> Result<(), Refusal> {
         if let Err(error) = compile_pattern(&self.pattern) {
-            return Err(Refusal::precondition_failed(format!("pattern is no regular expression: {error}")));
+            return Err(Refusal::precondition_failed(format!("pattern is not a valid regular expression: {error}")));
         }
         if self.definition.is_empty() {
             return Err(Refusal::precondition_failed("definition is empty"));
@@ -117,10 +119,10 @@ impl Policy {
             let wrong = match key.as_str() {
                 TARGET_GROUP_SIZE => value.as_integer().is_none().then(|| format!("'{value}' is not a whole number")),
                 key if operator && key != OVERFLOW && !LIMITS.contains(&key) && !TUNING.contains(&key) => {
-                    Some("not for operator policies".to_owned())
+                    Some("not allowed in operator policies".to_owned())
                 }
                 ALTERNATE_EXCHANGE => value.as_text().is_none().then(|| format!("'{value}' is not a text")),
-                key if DECLARED_ONLY.contains(&key) => Some("only a declaration can say so".to_owned()),
+                key if DECLARED_ONLY.contains(&key) => Some("can be set only when the queue is declared".to_owned()),
                 key if key.starts_with(MIRRORING) => None,
                 key => wrong_argument(&format!("x-{key}"), value),
             };
@@ -132,15 +134,15 @@ impl Policy {
     }
 }
 
-/// All policies, ready to be asked.
+/// All policies, with their compiled patterns.
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
     all: BTreeMap<PolicyKey, (Policy, Regex)>,
-    /// A hash of them; 0 if there are none.
+    /// A hash of all policies, or 0 if there are none.
     hash: u64,
-    /// The highest of their levels.
+    /// The highest feature level that any policy requires.
     level: u32,
-    /// Replaced whenever a policy changes.
+    /// Cached match results, reset whenever a policy changes.
     matches: Arc<Mutex<Matches>>,
 }
 
@@ -159,12 +161,12 @@ impl Policies {
         self.iter().map(|(key, policy)| (key.clone(), policy.clone())).collect()
     }
 
-    /// All by name.
+    /// Iterates over all policies in key order.
     pub fn iter(&self) -> impl Iterator<Item = (&PolicyKey, &Policy)> {
         self.all.iter().map(|(key, (policy, _))| (key, policy))
     }
 
-    /// Differs from before whenever a policy does.
+    /// Returns a hash that changes whenever any policy changes.
     pub fn hash(&self) -> u64 {
         self.hash
     }
@@ -173,7 +175,7 @@ impl Policies {
         self.level
     }
 
-    /// A policy that [`Policy::check`] has passed.
+    /// Adds or replaces a policy, which must have passed [`Policy::check`].
     pub(super) fn insert(&mut self, key: PolicyKey, policy: Policy) {
         if let Ok(pattern) = compile_pattern(&policy.pattern) {
             self.all.insert(key, (policy, pattern));
@@ -186,7 +188,7 @@ impl Policies {
         self.rehash();
     }
 
-    /// Those of a virtual host that is gone.
+    /// Removes all policies of a deleted virtual host.
     pub(super) fn forget_vhost(&mut self, vhost: &str) {
         self.all.retain(|key, _| key.vhost != vhost);
         self.rehash();
@@ -199,7 +201,8 @@ impl Policies {
         self.level = self.iter().map(|(key, policy)| policy.level(key.operator)).max().unwrap_or(0);
     }
 
-    /// The policy that counts for something called `name`: an operator's, or the other kind.
+    /// Returns the policy that applies to the queue or exchange `name`. `operator` selects operator policies or regular
+    /// policies.
     fn matching(&self, operator: bool, vhost: &str, name: &str, kind: AppliesTo) -> Option<(&str, &Policy)> {
         if self.all.is_empty() {
             return None;
@@ -228,17 +231,17 @@ impl Policies {
         best.map(|(key, _)| key)
     }
 
-    /// The names of the policy and the operator's policy that count for a queue.
+    /// Returns the names of the regular policy and the operator policy that apply to a queue.
     pub fn of_queue(&self, vhost: &str, name: &str, declared: &Arguments) -> [Option<&str>; 2] {
         [false, true].map(|operator| Some(self.matching(operator, vhost, name, AppliesTo::queue(declared))?.0))
     }
 
-    /// The name of the policy that counts for an exchange.
+    /// Returns the name of the policy that applies to an exchange.
     pub fn of_exchange(&self, vhost: &str, name: &str) -> Option<&str> {
         Some(self.matching(false, vhost, name, AppliesTo::Exchanges)?.0)
     }
 
-    /// What policies say about a queue that was declared so, with its arguments' names.
+    /// Returns only the arguments that policies set for a queue, named with the `x-` prefix.
     pub fn meant_for(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         let mut arguments = self.added_to(Arguments::new(), vhost, name, AppliesTo::queue(declared));
         if !is_quorum(declared) {
@@ -247,8 +250,8 @@ impl Policies {
         arguments
     }
 
-    /// The arguments by which a queue goes that was declared so. The metadata's log says it by [`Self::applied`], as it
-    /// always has: a replicated queue begins with that, for a moment.
+    /// Returns a queue's effective arguments, including its resolved delivery limit. For compatibility, the metadata
+    /// log still uses [`Self::applied`], so a new replicated queue briefly runs with that result.
     pub fn in_force(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         let mut arguments = self.applied(vhost, name, declared);
         match self.delivery_limit(vhost, name, declared) {
@@ -265,7 +268,7 @@ impl Policies {
         Some(Duration::from_millis(lowest.unsigned_abs()))
     }
 
-    /// What the policies of a queue say in place of an `argument` that is a number.
+    /// Returns the values that a queue's regular and operator policies set for the numeric `argument`.
     pub(crate) fn numbers(
         &self,
         vhost: &str,
@@ -279,8 +282,8 @@ impl Policies {
         })
     }
 
-    /// The arguments by which a queue goes that was declared with `declared`: of two limits the lower one counts,
-    /// otherwise the declared value. An operator policy's `overflow` is the exception.
+    /// Merges policies into a queue's `declared` arguments. For limits the lower value wins. Otherwise the declared
+    /// value wins, except against an operator policy's `overflow`.
     pub fn applied(&self, vhost: &str, name: &str, declared: &Arguments) -> Arguments {
         self.added_to(declared.clone(), vhost, name, AppliesTo::queue(declared))
     }
@@ -303,7 +306,7 @@ impl Policies {
         arguments
     }
 
-    /// Where an exchange's messages go that no binding takes, if a policy says so.
+    /// Returns the full name of the alternate exchange that a policy sets for `exchange`, if any.
     pub(super) fn alternate(&self, exchange: &str) -> Option<String> {
         let (vhost, name) = split(exchange);
         let (_, policy) = self.matching(false, vhost, name, AppliesTo::Exchanges)?;
@@ -342,7 +345,11 @@ mod tests {
         assert_eq!(applied("orders.new", &[]), (Some(50), reject.clone(), 2));
         assert_eq!(applied("orders.new", &[("x-message-ttl", Value::Integer(10))]), (Some(10), reject, 2));
         let own = ("x-overflow", Value::text("drop-head"));
-        assert_eq!(applied("orders", std::slice::from_ref(&own)), (Some(50), Some(own.1), 2), "its own word counts");
+        assert_eq!(
+            applied("orders", std::slice::from_ref(&own)),
+            (Some(50), Some(own.1), 2),
+            "the declared value wins"
+        );
         assert_eq!(applied("other", &[]), (Some(1), None, 2));
         assert_eq!(policies.of_queue("/", "orders", &Arguments::new()), [Some("orders"), Some("most")]);
         assert_eq!(policies.applied("shop", "orders", &Arguments::new()), Arguments::new(), "another virtual host");

@@ -1,18 +1,18 @@
-//! A queue as the metadata knows it: what was declared, and where it lives.
+//! A queue's metadata: its declaration and the nodes that host it.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Arguments, Named, Placement, Refusal, Value, means_something, wrong_argument};
 use crate::{platform::GroupId, session::Session};
 
-/// How many voters a queue is to have.
+/// The argument that sets a queue's initial number of voters.
 pub const GROUP_SIZE: &str = "x-quorum-initial-group-size";
 
-/// One consumer is served at a time.
+/// The argument that enables single-active-consumer mode.
 pub(crate) const SINGLE_ACTIVE: &str = "x-single-active-consumer";
 
-/// Arguments whose difference makes a redeclaration another queue. The queue's type is none: what a queue is like
-/// follows from its flags.
+/// The arguments that must match when a queue is redeclared. `x-queue-type` is not compared, because the queue's flags
+/// determine how it is stored.
 const COMPARED: [&str; 12] = [
     GROUP_SIZE,
     "x-dead-letter-exchange",
@@ -28,27 +28,29 @@ const COMPARED: [&str; 12] = [
     "x-dead-letter-strategy",
 ];
 
-/// What a declaration says about a queue.
+/// The declared properties of a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueSpec {
     pub durable: bool,
-    /// For the connection that declares it, and no longer there than it.
+    /// Only the declaring connection can use the queue, which is deleted when that connection closes.
     pub exclusive: bool,
-    /// It goes after its last consumer.
+    /// The queue is deleted when its last consumer leaves.
     pub auto_delete: bool,
     pub arguments: Arguments,
 }
 
 impl Default for QueueSpec {
-    /// A durable queue for everybody.
+    /// Returns the spec of a durable, non-exclusive queue without arguments.
     fn default() -> Self {
         Self { durable: true, exclusive: false, auto_delete: false, arguments: Arguments::new() }
     }
 }
 
 impl QueueSpec {
+    /// Checks that this redeclaration is equivalent to `current`.
+    ///
     /// # Errors
-    /// 406 for the first difference, in RabbitMQ's words.
+    /// Returns 406 with RabbitMQ's text for the first difference.
     pub fn equivalent(&self, name: &str, current: &Self) -> Result<(), Refusal> {
         let flags =
             [("durable", self.durable, current.durable), ("auto_delete", self.auto_delete, current.auto_delete)];
@@ -61,8 +63,10 @@ impl QueueSpec {
             .try_for_each(|argument| Refusal::compare_argument(argument, "queue", name, &self.arguments, &declared))
     }
 
+    /// Validates the declaration.
+    ///
     /// # Errors
-    /// 406 for whatever a queue cannot be here, in RabbitMQ's words.
+    /// Returns 406 with RabbitMQ's text for an invalid or unsupported argument or flag.
     pub fn check(&self, name: &str) -> Result<(), Refusal> {
         let wrong = |argument: &str, why: &str| {
             let text = format!("invalid arg '{argument}' for queue {}: {why}", Named(name));
@@ -90,29 +94,29 @@ impl QueueSpec {
         }
     }
 
-    /// How many voters were asked for.
+    /// Returns the declared number of voters, if any.
     pub fn group_size(&self) -> Option<u32> {
         self.arguments.get(GROUP_SIZE).and_then(Value::as_integer).and_then(|size| u32::try_from(size).ok())
     }
 
-    /// Whether the queue outlives its connection and its node: then it has a log and replicas.
+    /// Returns whether the queue has a Raft log and replicas. This is true for durable, non-exclusive queues.
     pub fn is_replicated(&self) -> bool {
         self.durable && !self.exclusive
     }
 }
 
-/// Whether a declaration asks for a quorum queue by name.
+/// Returns whether the arguments set `x-queue-type` to `quorum`.
 pub(super) fn is_quorum(declared: &Arguments) -> bool {
     declared.get("x-queue-type").and_then(Value::as_text) == Some("quorum")
 }
 
-/// Where a queue lives.
+/// The nodes that host a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Home {
-    /// On every node, as a Raft group. Whom the group was *founded* with: where its log begins. Who its members are
-    /// now, its log says.
+    /// Replicated on every node as a Raft group. The placement is the *initial* membership; the group's log has the
+    /// current membership.
     Replicated(Placement),
-    /// On the node of `session`, without a log, and gone with it.
+    /// Hosted only on the node of `session`, without a log. The queue is deleted when the session ends.
     Node {
         session: Session,
         /// The connection that the queue is exclusive to.
@@ -128,7 +132,7 @@ pub struct QueueRecord {
 }
 
 impl QueueRecord {
-    /// The run of a node that the queue lives and goes with; `None` for a replicated one.
+    /// Returns the session that hosts a transient queue, or `None` for a replicated queue.
     pub fn session(&self) -> Option<Session> {
         match &self.home {
             Home::Replicated(_) => None,
@@ -136,8 +140,10 @@ impl QueueRecord {
         }
     }
 
+    /// Checks that `connection` of `session` may use the queue.
+    ///
     /// # Errors
-    /// 405 if the queue is exclusive to another connection than `connection` of `session`; in RabbitMQ's words.
+    /// Returns 405 with RabbitMQ's text if the queue is exclusive to another connection.
     pub fn check_access(&self, name: &str, session: Session, connection: u64) -> Result<(), Refusal> {
         match self.home {
             Home::Node { session: of, connection: Some(owner) } if (of, owner) != (session, connection) => {

@@ -1,4 +1,4 @@
-//! Where a message goes: from exchange to exchange, until only queues are left.
+//! Routes a message through exchanges and their bindings to its destination queues.
 
 use std::{
     cell::OnceCell,
@@ -12,9 +12,9 @@ use super::{
 };
 
 impl MetaState {
-    /// The queues that a message published to `exchange` with `routing_key` goes to, each once, by name; `None` if
-    /// there is no such exchange. The default exchange, named "", routes to the queue that the key names. `headers` are
-    /// asked for only if some exchange on the way looks at them.
+    /// Returns the distinct queues, by name, that receive a message published to `exchange` with `routing_key`. Returns
+    /// `None` if the exchange does not exist. The default exchange ("") routes to the queue named by the key. `headers`
+    /// is called only if an exchange on the route needs them.
     pub fn route(
         &self,
         exchange: &str,
@@ -24,8 +24,9 @@ impl MetaState {
         self.route_noting(exchange, &[routing_key], headers, &mut BTreeSet::new())
     }
 
-    /// The same for a message with several keys (CC and BCC), each of which counts at every exchange on the way. Adds
-    /// to `lacking` the exchanges that are to keep the message for later, and have no queue for that yet.
+    /// Like [`Self::route`], for a message with several routing keys (CC and BCC). Every key is matched at every
+    /// exchange. Delayed exchanges that must store the message but have no delay queue yet are added to
+    /// `missing_delay_queues`.
     pub(crate) fn route_noting(
         &self,
         exchange: &str,
@@ -44,7 +45,7 @@ impl MetaState {
         let mut seen = BTreeSet::from([first.as_str()]);
         let mut left = vec![first.as_str()];
         while let Some(name) = left.pop() {
-            // A binding to an exchange goes with it; an alternate exchange may never have been there.
+            // Only an alternate exchange can be missing, because deleting an exchange removes the bindings to it.
             let Some(exchange) = self.exchange(name) else { continue };
             if exchange.spec.is_delayed() && delay(headers_once.get_or_init(&headers)).is_some() {
                 match self.named_queue(&waiting_queue(name).0) {

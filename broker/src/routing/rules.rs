@@ -1,30 +1,30 @@
-//! What an argument of a queue may say, whether a declaration or a policy does.
+//! Validates queue arguments from declarations and policies.
 
 use super::{GROUP_SIZE, SINGLE_ACTIVE, Value, delay::WAITS_FOR, delivery_limit, quorum_defaults};
 
-/// Ten years in milliseconds: what RabbitMQ allows.
+/// The longest duration that RabbitMQ accepts in an argument: ten years, in milliseconds.
 pub(crate) const TIME_MAX: i64 = 10 * 365 * 24 * 60 * 60 * 1000;
 
-/// How long a client may keep a message of the queue, in milliseconds.
+/// The argument that sets how long a delivery may stay unacknowledged, in milliseconds.
 pub(crate) const CONSUMER_TIMEOUT: &str = "x-consumer-timeout";
 
-/// What an argument's value may be.
+/// The type and range of an argument's value.
 enum Kind {
-    /// A whole number, at least this one.
+    /// An integer with this minimum.
     Number(i64),
-    /// The same in milliseconds, up to [`TIME_MAX`].
+    /// A duration in milliseconds, from this minimum up to [`TIME_MAX`].
     Time(i64),
-    /// The highest priority, which is an octet.
+    /// A priority from 0 to 255.
     Priority,
-    /// One of these texts.
+    /// One of these strings.
     OneOf(&'static [&'static str]),
     Text,
     Flag,
-    /// It asks where and how messages are kept, which is the broker's own affair here: any value will do.
+    /// A storage or placement hint that Warren ignores. Any value is accepted.
     Advice,
 }
 
-/// The arguments of a queue that are understood.
+/// The supported queue arguments.
 const OF_QUEUES: [(&str, Kind); 22] = [
     ("x-queue-type", Kind::OneOf(&["classic", "quorum"])),
     (GROUP_SIZE, Kind::Number(1)),
@@ -43,7 +43,7 @@ const OF_QUEUES: [(&str, Kind); 22] = [
     ("x-overflow", Kind::OneOf(&["drop-head", "reject-publish", "reject-publish-dlx"])),
     ("x-dead-letter-exchange", Kind::Text),
     ("x-dead-letter-routing-key", Kind::Text),
-    // It decides about those without a route: all others are forwarded at least once.
+    // The strategy affects only unroutable dead letters. All others are forwarded at least once.
     ("x-dead-letter-strategy", Kind::OneOf(&["at-most-once", "at-least-once"])),
     ("x-delivery-limit", Kind::Number(-1)),
     (CONSUMER_TIMEOUT, Kind::Time(1)),
@@ -51,7 +51,8 @@ const OF_QUEUES: [(&str, Kind); 22] = [
     (SINGLE_ACTIVE, Kind::Flag),
 ];
 
-/// What RabbitMQ or a plugin of it does, and this broker does not: ignored in silence, it would be missed.
+/// Arguments of RabbitMQ or its plugins that Warren does not implement. They are rejected, because an application would
+/// rely on their effect.
 const ABSENT: [&str; 8] = [
     "x-max-age",
     "x-stream-max-segment-size-bytes",
@@ -66,8 +67,8 @@ const ABSENT: [&str; 8] = [
 /// The prefix of RabbitMQ 4.3's arguments for delayed redelivery, which Warren does not implement.
 const DELAYED_RETRY: &str = "x-delayed-retry-";
 
-/// Whether an argument of a declaration says something about the queue. All others are the application's own, and
-/// change nothing, as in RabbitMQ.
+/// Returns whether the broker recognizes the queue argument `name`, whether or not it supports it. Other arguments are
+/// ignored, as in RabbitMQ.
 pub(crate) fn means_something(name: &str) -> bool {
     [WAITS_FOR, delivery_limit::DEFAULT].contains(&name)
         || quorum_defaults::FLAGS.contains(&name)
@@ -76,7 +77,7 @@ pub(crate) fn means_something(name: &str) -> bool {
         || OF_QUEUES.iter().any(|(known, _)| *known == name)
 }
 
-/// What is wrong with an argument that begins with `x-`, in RabbitMQ's words; `None` if nothing is.
+/// Returns RabbitMQ's error text if an `x-` argument is invalid or unsupported, and `None` otherwise.
 pub(crate) fn wrong_argument(name: &str, value: &Value) -> Option<String> {
     match OF_QUEUES.iter().find(|(known, _)| *known == name).map(|(_, kind)| kind) {
         None => Some("not supported here".to_owned()),
@@ -93,7 +94,8 @@ pub(crate) fn wrong_argument(name: &str, value: &Value) -> Option<String> {
     }
 }
 
-/// `beyond` is RabbitMQ's word for a number that is larger than `most`.
+/// Returns an error text unless `value` is an integer in `min..=max`. `too_large` is RabbitMQ's error tag for a value
+/// above `max`.
 fn wrong_number(value: &Value, least: i64, most: i64, beyond: &str) -> Option<String> {
     match value.as_integer() {
         Some(number) if number > most => Some(format!("{{{beyond},{number}}}")),

@@ -1,4 +1,4 @@
-//! The metadata as bytes, and back.
+//! Encodes and decodes metadata snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +16,10 @@ use crate::{
     session::Sessions,
 };
 
-/// What snapshots are as long as there is nothing [`Ruled`]. Behind those of format 4 it follows.
+/// The snapshot format used while [`AccessAndPolicies`] is empty. Format 4 appends that data.
 const WITHOUT_RULES: u8 = 3;
 
-/// Everything that the rest of the state can be derived from.
+/// The serialized metadata, without derived data such as indexes.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Saved {
     pub(super) exchanges: BTreeMap<String, (ExchangeSpec, BTreeSet<Binding>)>,
@@ -36,7 +36,8 @@ pub(super) struct Saved {
     pub(super) quorum_vhosts: BTreeSet<String>,
 }
 
-/// What operators have laid down.
+/// The part of a snapshot that holds users, permissions, policies, and the initial arguments that policies gave to
+/// queues.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Ruled {
     pub(super) access: Access,
@@ -45,7 +46,7 @@ pub(super) struct Ruled {
 }
 
 impl Saved {
-    /// What every cluster begins with.
+    /// Returns the initial metadata of a cluster, which has only the predeclared `amq.*` exchanges.
     pub(super) fn predeclared() -> Self {
         let exchange = |name: &str, spec| (name.to_owned(), (spec, BTreeSet::new()));
         let trace = ExchangeSpec { internal: true, ..ExchangeSpec::durable(ExchangeKind::Topic) };
@@ -70,7 +71,7 @@ impl Saved {
     }
 }
 
-/// A snapshot that is none.
+/// An error while restoring the metadata from a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error("metadata snapshot does not decode: {0}")]
@@ -93,8 +94,10 @@ impl MetaState {
         bytes.expect("maps, strings and integers always encode").into()
     }
 
+    /// Restores the metadata from a snapshot.
+    ///
     /// # Errors
-    /// If `snapshot` was not made by [`Self::snapshot`].
+    /// Fails if `snapshot` was not made by [`Self::snapshot`], or has a newer format.
     pub fn restore(snapshot: &[u8]) -> Result<Self, RestoreError> {
         let saved = match format::version(snapshot) {
             (1, bytes) => Saved2::from(postcard::from_bytes::<Saved1>(bytes)?).into(),

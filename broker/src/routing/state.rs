@@ -24,7 +24,7 @@ use crate::{
 /// The first group id that a replicated queue can have: the metadata group comes before it.
 pub(super) const FIRST_QUEUE_GROUP: u64 = GroupId::META.0 + 1;
 
-/// An exchange that every virtual host has for ever.
+/// A predeclared exchange that cannot be deleted. A virtual host exists if it has this exchange.
 const PREDECLARED: &str = "amq.direct";
 
 /// Exchanges, queues and bindings of the cluster.
@@ -35,33 +35,34 @@ pub struct MetaState {
     /// The group that the next replicated queue gets; ids are never reused.
     next_group: u64,
     sessions: Sessions,
-    /// The nodes of the cluster; those that joined later with the address where they await the others.
+    /// The cluster members. Nodes that joined later have their peer address; founders have `None`.
     members: BTreeMap<NodeId, Option<String>>,
-    /// Nodes that were members once.
+    /// Nodes that were removed from the cluster.
     removed: BTreeSet<NodeId>,
-    /// What the cluster is called.
+    /// The cluster id, once it is assigned.
     cluster: Option<u64>,
     access: Access,
     policies: Policies,
-    /// The arguments that replicated queues began with, where policies had a say. What changed since is in their logs.
+    /// The initial arguments of replicated queues that policies affected at creation. Later changes are in each queue's
+    /// log.
     begun_with: BTreeMap<GroupId, Arguments>,
     /// The virtual hosts whose default queue type is quorum.
     quorum_vhosts: BTreeSet<String>,
 
-    // What follows from the above, so that nothing has to be searched for.
-    /// The names of the queues by their groups.
+    // Indexes derived from the fields above.
+    /// Queue names by group id.
     names: BTreeMap<GroupId, String>,
-    /// The exchanges that have bindings to something.
+    /// For each destination, the exchanges that have a binding to it.
     bound: BTreeMap<Destination, BTreeSet<String>>,
-    /// The queues that live and go with a session.
+    /// The names of each session's transient queues.
     transient: BTreeMap<Session, BTreeSet<String>>,
     queues_with_quorum_defaults: usize,
     /// A wrapping sum of a hash for each exchange, binding and queue.
     hash: u64,
 
-    /// Queues that went with their exchanges in the operation being applied. No part of the state.
+    /// Delay queues that the current operation deleted together with their exchanges. Not part of the replicated state.
     orphans: Vec<GroupId>,
-    /// A bug that is planted for the command being applied. No part of the state.
+    /// The planted bug that is enabled for the command being applied. Not part of the replicated state.
     planted: Option<Sabotage>,
 }
 
@@ -72,7 +73,7 @@ impl Default for MetaState {
 }
 
 impl MetaState {
-    /// The metadata of a cluster that these nodes begin.
+    /// Returns the initial metadata of a cluster with these founders.
     pub fn founded_by(founders: impl IntoIterator<Item = NodeId>) -> Self {
         let members = founders.into_iter().map(|node| (node, None)).collect();
         Self { members, ..Self::default() }
@@ -134,7 +135,7 @@ impl MetaState {
         }
     }
 
-    /// Who may do what.
+    /// Returns the users and their permissions.
     pub fn access(&self) -> &Access {
         &self.access
     }
@@ -143,7 +144,8 @@ impl MetaState {
         &self.policies
     }
 
-    /// A replicated queue as its log begins: declared so, under the policies of that time.
+    /// Returns a replicated queue's initial spec: its declaration merged with the policies that applied at its
+    /// creation.
     pub fn first_spec(&self, queue: &QueueRecord) -> QueueSpec {
         let spec = queue.spec.clone();
         let arguments = self.begun_with.get(&queue.group).cloned().unwrap_or(spec.arguments);
@@ -155,7 +157,7 @@ impl MetaState {
         self.members.keys().copied()
     }
 
-    /// The nodes that joined after the beginning, and where they await the others.
+    /// Iterates over the members that are not founders, with their peer addresses.
     pub fn joined(&self) -> impl Iterator<Item = (NodeId, &str)> {
         self.members.iter().filter_map(|(node, address)| Some((*node, address.as_deref()?)))
     }
@@ -165,13 +167,13 @@ impl MetaState {
         &self.removed
     }
 
-    /// What the cluster is called, once it has a name.
+    /// Returns the cluster id, once it is assigned.
     pub fn cluster(&self) -> Option<u64> {
         self.cluster
     }
 
-    /// Applies one log entry. Operations that were applied before, that come from a node's earlier life, or that would
-    /// leave a gap are skipped: their node resends what is missing, in order.
+    /// Applies one log entry. Skips operations that are duplicates, come from an earlier incarnation, or follow a gap
+    /// in the sequence. The proposing node resends missing operations in order.
     pub fn apply(&mut self, command: &MetaCommand) -> Vec<MetaEffect> {
         let MetaCommand { session, first, operations } = command;
         let Admission::Apply { skip, superseded } = self.sessions.admit(*session, *first, operations.len()) else {
@@ -190,13 +192,14 @@ impl MetaState {
         effects
     }
 
-    /// The same as [`Self::apply`], with a bug planted or not.
+    /// Like [`Self::apply`], with an optional planted bug.
     pub(crate) fn apply_with(&mut self, planted: Option<Sabotage>, command: &MetaCommand) -> Vec<MetaEffect> {
         self.planted = planted;
         self.apply(command)
     }
 
-    /// The next group is the one behind the youngest that is still there: a planted bug.
+    /// Recomputes the next group id from the existing queues, which reuses the ids of deleted queues. Used only by a
+    /// planted bug.
     pub(crate) fn count_groups_anew(&mut self) {
         let youngest = self.names.keys().copied().filter(|group| !group.is_transient()).max();
         self.next_group = youngest.map_or(FIRST_QUEUE_GROUP, |group| group.0 + 1);
@@ -230,12 +233,12 @@ impl MetaState {
         self.exchanges.iter().map(|(name, exchange)| (name.as_str(), exchange))
     }
 
-    /// Whether there is such a virtual host: each has the exchanges that it began with.
+    /// Returns whether the virtual host exists, by looking up one of its predeclared exchanges.
     pub fn has_vhost(&self, name: &str) -> bool {
         super::vhost::is_vhost_name(name) && self.exchanges.contains_key(&full_name(name, PREDECLARED))
     }
 
-    /// The type of a durable queue that is declared without one in the virtual host.
+    /// Returns the type of durable queues that are declared in `vhost` without `x-queue-type`.
     pub fn default_queue_type(&self, vhost: &str) -> QueueType {
         if self.quorum_vhosts.contains(vhost) { QueueType::Quorum } else { QueueType::Classic }
     }
@@ -245,12 +248,12 @@ impl MetaState {
         self.exchanges.keys().map(|name| split(name)).filter(|(_, name)| *name == PREDECLARED).map(|(vhost, _)| vhost)
     }
 
-    /// A declared exchange; the default one is not among them.
+    /// Looks up an exchange. Returns `None` for the default exchange, which is not stored.
     pub fn exchange(&self, name: &str) -> Option<&Exchange> {
         self.exchanges.get(self.stored_key(name))
     }
 
-    /// Whether the session cannot come back: a later one of its node has begun, or its node is no member.
+    /// Returns whether the session has ended permanently, because its node has a newer session or is not a member.
     pub fn is_over(&self, session: Session) -> bool {
         let later = self.sessions.current(session.node).is_some_and(|it| it.incarnation > session.incarnation);
         later || !self.members.contains_key(&session.node)
@@ -261,7 +264,7 @@ impl MetaState {
         self.sessions.current(node)
     }
 
-    /// The sessions that queues live and go with.
+    /// Iterates over the sessions that host transient queues.
     pub fn sessions_with_queues(&self) -> impl Iterator<Item = Session> {
         self.transient.keys().copied()
     }
@@ -271,15 +274,15 @@ impl MetaState {
         self.sessions.applied(session).unwrap_or(0)
     }
 
-    /// What a node must understand to have this metadata: see [`crate::level`].
+    /// Returns the feature level that a node needs to store this metadata. See [`crate::level`].
     pub(crate) fn level(&self) -> u32 {
         let of_vhosts = if self.quorum_vhosts.is_empty() { 0 } else { crate::level::DEFAULT_QUEUE_TYPE };
         let of_queues = if self.queues_with_quorum_defaults == 0 { 0 } else { crate::level::QUORUM_DEFAULTS };
         self.access.level().max(self.policies.level()).max(of_vhosts).max(of_queues)
     }
 
-    /// A hash of the whole state: equal on all replicas at the same applied index. Costs no more with many queues than
-    /// with few.
+    /// Returns a hash of the whole state, which is equal on all replicas at the same applied index. Queues, exchanges
+    /// and bindings are hashed incrementally.
     pub fn state_hash(&self) -> u64 {
         let rest = (&self.sessions, &self.members, &self.removed, self.cluster, self.next_group);
         let ruled = self.access.hash().wrapping_add(self.policies.hash());
@@ -346,7 +349,8 @@ impl MetaState {
             MetaOperation::RemoveVhost { name } => self.remove_vhost(name, effects),
             MetaOperation::SetPolicy { key, policy } => {
                 match policy {
-                    // Whoever proposed it has checked it. A check here would have nodes of two versions disagree.
+                    // The proposer has validated the policy. Validating here could make nodes of different versions
+                    // diverge.
                     Some(policy) => self.policies.insert(key.clone(), policy.clone()),
                     None => self.policies.remove(key),
                 }
@@ -378,7 +382,7 @@ impl MetaState {
             return Ok(MetaOutcome::Done);
         }
         if split(name).1.starts_with("amq.") {
-            // Names that begin so belong to the broker (AMQP 0-9-1, exchange.declare).
+            // The `amq.` prefix is reserved for the broker (AMQP 0-9-1, exchange.declare).
             let text = format!("exchange name '{}' contains reserved prefix 'amq.*'", split(name).1);
             return Err(Refusal::access_refused(text));
         }
@@ -386,7 +390,7 @@ impl MetaState {
         Ok(MetaOutcome::Done)
     }
 
-    /// Deleting what does not exist is fine, as in RabbitMQ.
+    /// Deletes an exchange. As in RabbitMQ, this succeeds if the exchange does not exist.
     fn delete_exchange(&mut self, name: &str, if_unused: bool) -> Result<MetaOutcome, Refusal> {
         refuse_default_exchange(name)?;
         if split(name).1.starts_with("amq.") {
@@ -408,7 +412,7 @@ impl MetaState {
         effects: &mut Vec<MetaEffect>,
     ) -> Result<MetaOutcome, Refusal> {
         if let Some(current) = self.queues.get(name) {
-            // Whoever asks compares: it knows whose connection it is.
+            // The proposer checks equivalence and exclusivity, because only it knows the declaring connection.
             return Ok(MetaOutcome::Queue { group: current.group, created: false });
         }
         let (vhost, own_name) = split(name);
@@ -419,7 +423,7 @@ impl MetaState {
         }
         let group = GroupId(self.next_group);
         self.next_group += 1;
-        // Whoever chose it may not know yet who was removed.
+        // The proposer may have chosen the placement before it learned that a node was removed.
         let placement = placement.without(&self.removed);
         let home = Home::Replicated(placement.clone());
         let record = QueueRecord { group, spec: spec.clone(), home };
@@ -470,7 +474,7 @@ impl MetaState {
         Ok(MetaOutcome::Done)
     }
 
-    /// The session is over: nothing that lives with it is left.
+    /// Deletes all transient queues of `session`.
     fn end_session(&mut self, session: Session, effects: &mut Vec<MetaEffect>) {
         for name in self.transient.get(&session).cloned().unwrap_or_default() {
             let lost = self.remove_queue(&name);
@@ -488,7 +492,7 @@ impl MetaState {
         self.queues.insert(name.to_owned(), queue);
     }
 
-    /// The queue's group, if there was one.
+    /// Removes a queue and its bindings. Returns its group id if the queue existed.
     fn remove_queue(&mut self, name: &str) -> Option<GroupId> {
         let queue = self.queues.remove(name)?;
         self.hash = self.hash.wrapping_sub(hash_of(&(Kind::Queue, name, &queue)));
@@ -514,7 +518,7 @@ impl MetaState {
         self.exchanges.insert(name.to_owned(), exchange);
     }
 
-    /// Policies have changed.
+    /// Recomputes the alternate exchanges that policies set. Called after a policy change.
     fn apply_to_exchanges(&mut self) {
         // All exchanges are matched in one step, so skip the virtual hosts where no policy can set an alternate.
         let with_alternate = self.policies.iter().filter(|(_, it)| it.definition.contains_key(ALTERNATE_EXCHANGE));
@@ -526,7 +530,9 @@ impl MetaState {
 
     fn remove_vhost(&mut self, vhost: &str, effects: &mut Vec<MetaEffect>) -> Result<MetaOutcome, Refusal> {
         if vhost == ROOT {
-            return Err(Refusal::precondition_failed(format!("virtual host '{ROOT}' stays: every client knows it")));
+            return Err(Refusal::precondition_failed(format!(
+                "virtual host '{ROOT}' cannot be deleted: clients use it by default"
+            )));
         }
         let of_it = |name: &&String| split(name).0 == vhost;
         let queues: Vec<String> = self.queues.keys().filter(of_it).cloned().collect();
@@ -557,7 +563,7 @@ impl MetaState {
     }
 }
 
-/// What kind of thing is hashed, so that no two kinds can cancel each other out.
+/// A type tag included in each item's hash, so that items of different types cannot cancel out.
 #[derive(Serialize)]
 enum Kind {
     Exchange,

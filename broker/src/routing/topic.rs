@@ -1,7 +1,7 @@
-//! Topic patterns as a trie: a message's key is matched word by word against all patterns at once.
+//! Topic patterns in a trie. A routing key is matched word by word against all patterns at once.
 //!
-//! `*` stands for one word and `#` for any number of them. The walk keeps the set of places in the trie that the words
-//! so far lead to, each once, so that no pattern makes it grow beyond the trie.
+//! `*` matches one word and `#` matches zero or more. Matching tracks the set of trie nodes reachable with the words so
+//! far, so the work per word is bounded by the size of the trie.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::{
 #[derive(Clone, Debug, Default)]
 pub(super) struct Topics(Trie<String>);
 
-/// A place in the trie, and whether a `#` leads there, which takes any further word.
+/// A trie node index, and whether the node was reached through `#` and can therefore consume more words.
 type Place = (usize, bool);
 
 impl Topics {
@@ -21,12 +21,12 @@ impl Topics {
         self.0.add(words(pattern).map(str::to_owned), destination);
     }
 
-    /// Takes back one [`Self::add`].
+    /// Undoes one call to [`Self::add`].
     pub(super) fn remove(&mut self, pattern: &str, destination: &Destination) {
         self.0.remove(words(pattern).map(str::to_owned), destination);
     }
 
-    /// Where a message with `key` goes.
+    /// Returns the destinations of the patterns that match `key`.
     pub(super) fn matching(&self, key: &str) -> BTreeSet<&Destination> {
         let mut places = BTreeSet::new();
         self.reach((ROOT, false), &mut places);
@@ -37,7 +37,7 @@ impl Topics {
                 if any {
                     self.reach((place, any), &mut next);
                 }
-                // A key may have any word, those that are patterns too.
+                // A literal `*` or `#` in the routing key is an ordinary word, not a wildcard.
                 for pattern in if word == "*" || word == "#" { ["*", "*"] } else { [word, "*"] } {
                     if let Some(&to) = node.next.get(pattern) {
                         self.reach((to, false), &mut next);
@@ -52,7 +52,7 @@ impl Topics {
         places.into_iter().flat_map(|(place, _)| self.0.at(place).here.keys()).collect()
     }
 
-    /// Adds a place, and those that a `#` reaches from there without a word.
+    /// Adds `state` to `states`, with all states reachable from it by matching `#` against zero words.
     fn reach(&self, mut place: Place, places: &mut BTreeSet<Place>) {
         while places.insert(place)
             && let Some(&behind) = self.0.at(place.0).next.get("#")
@@ -62,7 +62,7 @@ impl Topics {
     }
 }
 
-/// An empty key has no words, as in RabbitMQ.
+/// Splits a key at its dots. An empty key has no words, as in RabbitMQ.
 fn words(key: &str) -> impl Iterator<Item = &str> {
     key.split('.').filter(move |_| !key.is_empty())
 }
@@ -77,7 +77,7 @@ mod tests {
         Destination::Queue(name.into())
     }
 
-    /// Word by word, with every way to spend a `#`.
+    /// A reference matcher that backtracks over every possible expansion of `#`.
     fn naive(pattern: &[&str], key: &[&str]) -> bool {
         match (pattern, key) {
             ([], []) => true,

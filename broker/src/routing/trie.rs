@@ -1,4 +1,4 @@
-//! Bindings by the steps that lead to them: the words of a topic pattern, or the conditions on headers.
+//! A trie that indexes bindings by a path of steps, such as the words of a topic pattern or header conditions.
 
 use std::{
     collections::BTreeMap,
@@ -12,19 +12,19 @@ use super::Destination;
 #[derive(Clone, Debug)]
 pub(super) struct Trie<Step> {
     nodes: Vec<Node<Step>>,
-    /// Places in `nodes` that are free again.
+    /// Indexes of unused slots in `nodes`.
     free: Vec<usize>,
 }
 
 #[derive(Clone, Debug)]
 pub(super) struct Node<Step> {
-    /// The place behind each step. Hashed, so that many take no longer than few; no order depends on the hashes.
+    /// The child node for each step. Lookup is O(1), and iteration order does not depend on the hashes.
     pub(super) next: IndexMap<Step, usize, BuildHasherDefault<DefaultHasher>>,
-    /// Where paths that end here lead, and how many bindings say so.
+    /// The destinations of the paths that end at this node, each with its number of bindings.
     pub(super) here: BTreeMap<Destination, u32>,
 }
 
-/// The place before the first step.
+/// The index of the root node.
 pub(super) const ROOT: usize = 0;
 
 impl<Step> Node<Step> {
@@ -66,7 +66,7 @@ impl<Step: Eq + Hash> Trie<Step> {
         *self.nodes[at].here.entry(destination.clone()).or_default() += 1;
     }
 
-    /// Takes back one [`Self::add`].
+    /// Undoes one call to [`Self::add`] and frees nodes that become empty.
     pub(super) fn remove(&mut self, path: impl IntoIterator<Item = Step>, destination: &Destination) {
         let (mut at, mut taken) = (ROOT, Vec::new());
         for step in path {
@@ -89,7 +89,7 @@ impl<Step: Eq + Hash> Trie<Step> {
         }
     }
 
-    /// How many places are in use, with the root.
+    /// Returns the number of nodes in use, including the root.
     #[cfg(test)]
     pub(super) fn places(&self) -> usize {
         self.nodes.len() - self.free.len()

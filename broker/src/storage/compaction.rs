@@ -1,9 +1,9 @@
-//! What each group still needs of the log, so that the rest can go.
+//! Tracks which log segments each group still needs, so that the others can be freed.
 //!
-//! Segments are only ever removed from the old end. A segment is needed by a group that has its latest snapshot, its
-//! latest hard state or one of its live entries in it. Hard states are small: each new segment begins with all of
-//! them, so they never keep an old one. Entries and snapshots move when the group takes a new snapshot, and entries
-//! that no snapshot can cover yet when they are appended again.
+//! Segments are removed oldest first. A group needs the segments with its latest snapshot, its latest hard state and
+//! its live entries. Every new segment starts with a copy of all hard states, so they never pin an old segment. A new
+//! snapshot releases older snapshots and entries. Entries that no snapshot can cover yet are moved by appending them
+//! again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -35,28 +35,28 @@ struct Run {
     first: LogIndex,
     term: Term,
     segment: u64,
-    /// An upper estimate once the run has been cut at either end.
+    /// The data size of the entries. An overestimate after the run is truncated at either end.
     bytes: u64,
 }
 
-/// What a snapshot does to the group's log.
+/// The effect of a new snapshot on a group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SnapshotRule {
-    /// The group has a newer one.
+    /// The group already has a newer snapshot.
     Ignore,
     KeepLater,
     ReplaceLog,
 }
 
 impl Extent {
-    /// The index after the last; any up to this one can be appended without leaving a gap. `None` for a log without
-    /// entries and snapshot (in recovery, where it begins is not known then).
+    /// Returns the highest index that can be appended without a gap. Returns `None` if there is no entry or snapshot,
+    /// in which case recovery does not know where the log starts.
     pub(super) fn next(&self) -> Option<LogIndex> {
         (self.snapshot.is_some() || !self.runs.is_empty()).then_some(LogIndex(self.last.0 + 1))
     }
 
-    /// Notes entries that were written to `segment`. They are consecutive and not empty. What precedes a gap (only
-    /// recovery sees one) is not live any more.
+    /// Records entries written to `segment`. They must be consecutive and non-empty. Entries before a gap, which only
+    /// occurs during recovery, are no longer live.
     pub(super) fn append(&mut self, entries: &[LogEntry], segment: u64) {
         let first = entries[0].index;
         if self.next().is_some_and(|next| first > next) {
@@ -76,7 +76,7 @@ impl Extent {
         self.drop_covered();
     }
 
-    /// What a snapshot right after `index` in `term` does to the log as it is now.
+    /// Returns the effect that a snapshot at `index` and `term` would have on the log.
     pub(super) fn rule(&self, index: LogIndex, term: Term) -> SnapshotRule {
         match &self.snapshot {
             Some(present) if index < present.index => SnapshotRule::Ignore,
@@ -140,20 +140,20 @@ pub(super) fn oldest_needed(groups: &BTreeMap<GroupId, Extent>) -> Option<u64> {
     groups.values().filter_map(Extent::oldest).min()
 }
 
-/// The same as if only entries were needed: a planted bug.
+/// Planted bug: like [`oldest_needed`], but ignores snapshots and hard states.
 pub(super) fn oldest_with_entries(groups: &BTreeMap<GroupId, Extent>) -> Option<u64> {
     groups.values().filter_map(|extent| extent.runs.front().map(|run| run.segment)).min()
 }
 
-/// The groups that keep the oldest segment, if the log takes much more space than what lives in it.
+/// Returns the groups that pin the oldest segment, if the log exceeds both twice its live data and `floor` segments.
 pub(super) fn pinning(
     groups: &BTreeMap<GroupId, Extent>,
     segments: &[Segment],
     segment_bytes: u64,
     floor: u64,
 ) -> Vec<GroupId> {
-    // A snapshot rewrites all that lives in its group. Waiting until half of the log is dead bounds the rewriting to
-    // about one byte for each byte that was appended; the floor spares small logs.
+    // A snapshot rewrites all live data of its group. Waiting until half of the log is dead limits this to about one
+    // byte per byte appended. The floor exempts small logs.
     let live: u64 = groups.values().map(Extent::live_bytes).sum();
     let bytes: u64 = segments.iter().map(|segment| segment.bytes.max(segment_bytes / 4)).sum();
     let Some(oldest) = segments.first().filter(|_| bytes > (2 * live).max(floor * segment_bytes)) else {
@@ -166,5 +166,5 @@ pub(super) fn pinning(
         .collect()
 }
 
-/// Below this many full segments nobody is asked to make room, as long as there is enough.
+/// A log of up to this many segments triggers no snapshots to free space, unless the disk is nearly full.
 pub(super) const SEGMENTS_FLOOR: u64 = 4;

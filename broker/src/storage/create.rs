@@ -1,15 +1,15 @@
-//! A new file, or in its place one that nobody needs any more.
+//! Creates files durably, optionally by recycling an unused file.
 
 use super::StorageError;
 use crate::platform::{Disk, OpenMode};
 
-/// Begins the file `name`. The name is durable when this returns, so that nothing in it can be synced and then vanish
-/// with the name. `spare` is a file to write over: it gets the new name, and holds what it held until then.
+/// Creates the file `name` and syncs the directory, so that synced contents cannot be lost with the directory entry. If
+/// `spare` is given, that file is renamed instead and keeps its old contents.
 pub(super) async fn create<D: Disk>(disk: &D, name: &str, spare: Option<String>) -> Result<D::File, StorageError> {
     create_with(disk, name, spare, false).await
 }
 
-/// The same. `unsynced` is a planted bug: the name is not made durable.
+/// Like [`create`]. `unsynced` is a planted bug that skips the directory fsync.
 pub(super) async fn create_with<D: Disk>(
     disk: &D,
     name: &str,

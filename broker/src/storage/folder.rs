@@ -1,4 +1,4 @@
-//! Checks of the data folder as a whole, before a start changes anything in it.
+//! Consistency checks of the data folder, which run at startup before any file is modified.
 
 use super::{
     PAGE_FILE_PREFIX, StorageError,

@@ -1,17 +1,21 @@
-//! One write to the log: the records of a batch under one checksum.
+//! The on-disk format of one log write: a batch of records under one checksum.
 //!
 //! ```text
 //! magic 4 │ length 4 │ crc 4 │ previous 4 │ segment 8 │ offset 8 │ synced 8 │ payload: records, postcard
 //! ```
-//! All little endian. `crc` is the CRC32C of everything but the magic and itself. `previous` is the `crc` of the
-//! frame before, also across segments, so that no frame can go missing between two that remain, and bytes that some
-//! earlier life of the file left behind are never taken for new ones. `segment` and `offset` say where the frame is,
-//! so that a misplaced write is noticed. `synced` is what tells a torn tail from damage: up to this offset of the
-//! same segment everything was durable when the frame was written.
 //!
-//! A disk whose power fails in the middle of a write may lose the whole sector that it was writing, with whatever had
-//! been synced there before. So no two frames share a sector: each begins at a multiple of [`SECTOR_BYTES`], with zeros
-//! behind the one before. Frames of format 1 (`WRN1`) followed each other without a gap; they are read, never written.
+//! All fields are little-endian.
+//!
+//! - `crc` is the CRC32C of everything except the magic and itself.
+//! - `previous` is the `crc` of the preceding frame, also across segments. It detects missing frames and stale data in
+//!   a recycled file.
+//! - `segment` and `offset` are the frame's own position. They detect misdirected writes.
+//! - `synced` is the offset up to which the segment was durable when the frame was written. It distinguishes a torn
+//!   tail from corruption.
+//!
+//! A power loss can destroy the whole sector being written, including data synced earlier. So frames never share a
+//! sector: each is padded with zeros to a multiple of [`SECTOR_BYTES`]. Frames of format 1 (`WRN1`) have no padding.
+//! They are still read, but no longer written.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -20,22 +24,22 @@ use super::{DiskId, HardState, Home, LogEntry, Record, Snapshot, StorageError};
 use crate::platform::{GroupId, NodeId};
 
 pub(super) const HEADER_LEN: usize = 40;
-/// The largest sector that disks of today lose as a whole.
+/// The largest sector size of current disks. A torn write can destroy a whole sector.
 pub(super) const SECTOR_BYTES: usize = 4096;
 const MAGIC: [u8; 4] = *b"WRN2";
-/// The next frame follows without a gap.
+/// The magic number of format 1 frames, which have no padding.
 const MAGIC_PACKED: [u8; 4] = *b"WRN1";
 
-/// Where no frame of this segment was ever written, there is nothing, or what an older segment has left in the file.
+/// The two read errors expected in unwritten space, which contains zeros or stale data from a recycled segment.
 const NO_RECORD: &str = "no record begins here";
-const ELSEWHERE: &str = "a record that was written for another place";
+const ELSEWHERE: &str = "a record belongs to a different segment or offset";
 
-/// A [`Record`] as it is on disk, to be written.
+/// The borrowed on-disk form of a [`Record`], used for writing.
 #[derive(Serialize)]
 pub(super) enum StoredRef<'a> {
     Append(GroupId, &'a [LogEntry]),
     HardState(GroupId, HardState),
-    /// `replaces_log` is decided when it is written: later, the entry that decides may have been compacted away.
+    /// `replaces_log` is computed at write time, because the entry that it depends on may be compacted before recovery.
     Snapshot {
         group: GroupId,
         snapshot: &'a Snapshot,
@@ -47,7 +51,7 @@ pub(super) enum StoredRef<'a> {
     Format(u8),
 }
 
-/// A [`Record`] as it is on disk, read back. The same shape as [`StoredRef`].
+/// The owned on-disk form of a [`Record`], used for reading. Must match [`StoredRef`].
 #[derive(Deserialize)]
 pub(super) enum Stored {
     Append(GroupId, Vec<LogEntry>),
@@ -73,7 +77,7 @@ impl<'a> StoredRef<'a> {
     }
 }
 
-/// Where a frame stands, and what it vouches for.
+/// A frame's position, the synced offset when it was written, and the previous frame's checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) segment: u64,
@@ -100,8 +104,8 @@ impl FrameWriter {
         self.bytes = postcard::to_io(record, bytes).expect("records always encode: they hold no unsized sequence");
     }
 
-    /// Finishes the frame, fills it up to the end of its last sector, and returns its checksum. `packed` is a planted
-    /// bug: the next frame shares the sector.
+    /// Fills in the header, pads the frame to a sector boundary and returns its checksum. `packed` is a planted bug
+    /// that omits the padding.
     pub(super) fn seal(&mut self, place: Place, packed: bool) -> u32 {
         let length = u32::try_from(self.bytes.len() - HEADER_LEN).expect("a batch stays below 4 GiB");
         self.bytes[..4].copy_from_slice(if packed { &MAGIC_PACKED } else { &MAGIC });
@@ -118,7 +122,7 @@ impl FrameWriter {
         crc
     }
 
-    /// Takes the finished frame, and the zeros behind it.
+    /// Takes the finished frame, including its padding.
     pub(super) fn take(&mut self) -> Bytes {
         std::mem::take(&mut self.bytes).into()
     }
@@ -127,12 +131,12 @@ impl FrameWriter {
         self.bytes.len() as u64
     }
 
-    /// Puts `zeros` behind the finished frame.
+    /// Appends `zeros` zero bytes to the finished frame.
     pub(super) fn pad(&mut self, zeros: u64) {
         self.bytes.resize(self.bytes.len() + zeros as usize, 0);
     }
 
-    /// Keeps the memory of a frame that was written for the next one, unless the batch was unusually large.
+    /// Reuses a written frame's buffer for the next frame, unless it exceeds `capacity_max`.
     pub(super) fn reuse(&mut self, written: Bytes, capacity_max: usize) {
         if let Ok(mut memory) = written.try_into_mut()
             && memory.capacity() <= capacity_max
@@ -143,18 +147,18 @@ impl FrameWriter {
     }
 }
 
-/// A frame that was read and found sound in itself.
+/// A frame with a valid checksum and position.
 #[derive(Debug)]
 pub(super) struct Frame<'a> {
     pub(super) place: Place,
     pub(super) crc: u32,
     pub(super) payload: &'a [u8],
-    /// Where the next frame begins. The file may end before, if only the zeros up to there are missing.
+    /// The offset of the next frame. It may be past the end of the file if only padding is missing.
     pub(super) end: usize,
 }
 
 impl<'a> Frame<'a> {
-    /// The frame at `offset` of a segment's `bytes`, if there is a sound one which belongs there.
+    /// Parses the frame at `offset` in a segment, and verifies its checksum and position.
     pub(super) fn read(bytes: &'a [u8], offset: usize, segment: u64) -> Result<Self, &'static str> {
         let rest = &bytes[offset..];
         if rest.len() < HEADER_LEN {
@@ -191,7 +195,9 @@ impl<'a> Frame<'a> {
             let (record, after) = postcard::take_from_bytes(rest).map_err(|error| StorageError::Corrupt {
                 file: file.to_owned(),
                 offset: self.place.offset,
-                detail: format!("a record with a sound checksum cannot be decoded ({error}): another version's?"),
+                detail: format!(
+                    "a record with a valid checksum cannot be decoded ({error}); another version may have written it"
+                ),
             })?;
             records.push(record);
             rest = after;
@@ -200,13 +206,13 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Whether `damage`, found where a frame of the segment should begin, looks as if none had been written there.
+/// Returns whether the read error `damage` suggests that no frame was ever written at that offset.
 pub(super) fn is_unwritten(damage: &str) -> bool {
     [NO_RECORD, ELSEWHERE].contains(&damage)
 }
 
-/// Whether some sound frame after the damage at `damaged` says that the damaged place had been synced. Without one,
-/// the damage is a torn tail: power was lost before the sync, and any part of what follows may have survived.
+/// Returns whether a later valid frame shows that the offset `damaged` had been synced. If not, the damage is a torn
+/// tail from a power loss before the fsync, and any later sectors may have survived.
 pub(super) fn vouched_for(bytes: &[u8], damaged: usize, segment: u64) -> bool {
     (damaged + 1..bytes.len().saturating_sub(HEADER_LEN - 1))
         .filter(|&offset| bytes[offset..].starts_with(&MAGIC) || bytes[offset..].starts_with(&MAGIC_PACKED))

@@ -1,12 +1,12 @@
-//! Whose folder this is, which disk of that node, and how often the node has started on it: each start is a new session
-//! with every group.
+//! The `incarnation` file: the data folder's node id, disk id and start counter. Each start is a new session with every
+//! group.
 //!
-//! A disk gets a random identity when its folder is begun. It tells others that a node came back without what it had
-//! promised: the same node, another disk.
+//! The disk id is chosen at random when the folder is initialized. A changed id shows peers that the node has lost its
+//! data.
 //!
-//! A count that begins anew on an empty disk must not meet sessions of the disk before it: to the groups they would be
-//! the same, and what the new one does would be dropped as already applied. The time of day is a first guess.
-//! If the cluster's metadata shows a higher number, the node raises its counter above that ([`raise_incarnation`]).
+//! An empty disk must not reuse the previous disk's session ids, or groups would drop new operations as duplicates. So
+//! the counter is seeded from the wall clock. If the cluster's metadata has a higher value, the node raises its counter
+//! above it ([`raise_incarnation`]).
 
 use std::time::Duration;
 
@@ -16,28 +16,29 @@ use super::{StorageError, replace::replace, segment};
 use crate::platform::{Disk, File, NodeId, OpenMode};
 
 pub(super) const NAME: &str = "incarnation";
-/// The counter, the node and the disk (8 bytes each, little endian) and the CRC32C of these (4 bytes).
+/// The file size: counter, node id and disk id (8 bytes each, little-endian), then their CRC32C (4 bytes).
 const LEN: usize = 28;
 
-/// A data folder from its first start on. One that was emptied is another.
+/// The random id of a data folder. A folder gets a new id after it is emptied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskId(pub u64);
 
-/// One start of a node.
+/// The incarnation number and disk id of one start of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Start {
     pub incarnation: u64,
     pub disk: DiskId,
 }
 
-/// Counts one start of `node`: never a number that an earlier call returned, and always a higher one, if the first call
-/// for each disk is given a later time of day than those for the disks before it. The first call on a disk names it by
-/// `random`. Both are durable before this returns.
+/// Durably increments the incarnation counter of `node`, and returns it with the disk id.
+///
+/// On an empty disk, the counter is seeded from `time_of_day` and the disk id is `random`. Incarnations strictly
+/// increase, provided that each new disk is given a later time than earlier disks.
 ///
 /// # Errors
-/// [`StorageError::Corrupt`] when the counter's file does not hold what was written to it, or is gone while there is a
-/// log: to guess could give two runs the same session, and the second one's operations would be dropped as already
-/// applied. [`StorageError::Foreign`] when the folder is another node's, whose promises this one would break.
+/// - [`StorageError::Corrupt`] if the file is damaged, or is missing although a log exists. Guessing could reuse a
+///   session id, whose operations would be dropped as duplicates.
+/// - [`StorageError::Foreign`] if the folder belongs to another node.
 pub async fn next_start<D: Disk>(
     disk: &D,
     node: NodeId,
@@ -49,7 +50,7 @@ pub async fn next_start<D: Disk>(
         let last = read(disk, node).await?;
         Start { incarnation: last.incarnation + 1, ..last }
     } else if let Some(log) = names.iter().find(|name| segment::number_of(name).is_some()) {
-        return Err(corrupt(format!("it is not there, though its node has written {log}")));
+        return Err(corrupt(format!("the file is missing, although {log} exists")));
     } else {
         Start { incarnation: first(time_of_day), disk: DiskId(random) }
     };
@@ -84,7 +85,7 @@ pub(crate) async fn raise_incarnation<D: Disk>(disk: &D, node: NodeId, start: St
     }
 }
 
-/// In milliseconds, so that no disk sees as many starts as lie between it and the next one.
+/// Returns the initial counter: the wall-clock time in milliseconds, which grows faster than a node can restart.
 fn first(time_of_day: Duration) -> u64 {
     u64::try_from(time_of_day.as_millis()).unwrap_or(u64::MAX / 2).max(1)
 }
@@ -97,7 +98,7 @@ pub(super) async fn read<D: Disk>(disk: &D, node: NodeId) -> Result<Start, Stora
     let [incarnation, owner, id] = if whole { [number(0), number(8), number(16)] } else { [0; 3] };
     let (start, owner) = (Start { incarnation, disk: DiskId(id) }, NodeId(owner));
     if bytes != encode(start, owner) {
-        return Err(corrupt("the count of starts does not match its checksum".to_owned()));
+        return Err(corrupt("the incarnation counter does not match its checksum".to_owned()));
     }
     if owner != node {
         return Err(StorageError::Foreign { node, owner });

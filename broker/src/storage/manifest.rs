@@ -1,11 +1,12 @@
-//! The manifest: which log segments the data folder must contain, and the node's latest incarnation.
+//! The manifest: the log segments that the data folder must contain, and the latest incarnation of the node.
 //!
-//! A segment is listed after its first frame is durable and before anything else is written to it. It is taken off the
-//! list before it is removed or recycled. So after a crash at any step, every listed segment exists. The manifest is
-//! written at a start and when segments begin or go, never for a batch.
+//! A segment is listed after its first frame is durable and before anything else is written to it. It is unlisted
+//! before it is removed or recycled. So after a crash at any step, every listed segment exists. The manifest is written
+//! at startup and when segments are added or freed, never for a batch.
 //!
-//! The file has two slots, each in a disk sector of its own, which are overwritten in turn. A torn write leaves the
-//! other slot valid, and an update needs no free space. Page files are not listed: the snapshots in the log name them.
+//! The file has two slots in separate disk sectors, which are overwritten in turn. A torn write leaves the other slot
+//! valid, and an update needs no free space. Page files are not listed, because the snapshots in the log reference
+//! them.
 
 use super::{StorageError, frame::SECTOR_BYTES, replace::replace, segment};
 use crate::platform::{Disk, File, OpenMode};
@@ -24,7 +25,7 @@ pub(super) struct Manifest {
     pub(super) first: u64,
     /// The newest segment; less than `first` if there is none.
     pub(super) last: u64,
-    /// The `incarnation` file holds at least this number.
+    /// A lower bound on the counter in the `incarnation` file.
     pub(super) incarnation: u64,
 }
 

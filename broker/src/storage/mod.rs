@@ -1,11 +1,12 @@
-//! Durable state of all Raft groups of a node: one segmented write-ahead log, shared, over the [`Disk`] seam.
+//! Durable storage for all Raft groups of a node: one shared, segmented write-ahead log on top of [`Disk`].
 //!
-//! Why our own: no kept crate lets its caller own sync, errors and time. What it promises:
-//! - every write carries a CRC32C; a torn tail (an unsynced write cut short by a power loss) is detected and cut at
-//!   recovery; damage to what was synced is refused loudly, naming file and offset;
-//! - a failed sync is fatal to the node and never retried (after it, the page cache is unknown);
-//! - compaction makes progress although one old message stays unacked: a snapshot carries what is alive, so the log
-//!   before it can go.
+//! It is implemented here because no maintained crate lets the caller control fsync, errors and time. Its guarantees:
+//!
+//! - Every write has a CRC32C. Recovery truncates a torn tail (an unsynced write interrupted by a power loss).
+//!   Corruption of synced data is an error that names the file and offset.
+//! - A failed fsync stops the node and is never retried, because the state of the page cache is then unknown.
+//! - An old unacked message does not block compaction. A snapshot contains all live data, so the log before it can be
+//!   freed.
 
 mod compaction;
 mod create;
@@ -37,7 +38,7 @@ pub use warren_platform::Members;
 
 use crate::platform::{Disk, GroupId, LogIndex, NodeId, Term};
 
-/// Removes the whole log, for a planted bug: nothing that the node promised is left.
+/// Planted bug: deletes the whole log, including all votes and acknowledged entries.
 ///
 /// # Errors
 /// [`StorageError::Io`].
@@ -48,7 +49,7 @@ pub(crate) async fn discard<D: Disk>(disk: &D) -> Result<(), StorageError> {
     manifest::Manifest::create(disk, 1, 0).await.map(drop)
 }
 
-/// A place in a node's write-ahead log. It only grows, also across restarts.
+/// A position in a node's write-ahead log. Positions only increase, also across restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LogPosition {
     segment: u64,
@@ -71,14 +72,14 @@ pub enum EntryKind {
     Members,
 }
 
-/// What Raft must remember besides the log.
+/// Raft's persistent state other than the log entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
     pub term: Term,
     pub vote: Option<NodeId>,
     pub commit: LogIndex,
-    /// Whether this disk has all that its node may have promised to the group. A disk that is new has to get there
-    /// first.
+    /// Whether this disk has all the state that the node may have acknowledged to the group. False while a new disk is
+    /// on probation.
     pub whole: bool,
 }
 
@@ -94,36 +95,37 @@ pub struct Snapshot {
 /// One durable change of one group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// Entries in order of index, without gaps. They replace whatever the log had at and after the first of them.
+    /// Consecutive entries, which replace any existing entries from their first index on.
     Append(GroupId, Vec<LogEntry>),
     HardState(GroupId, HardState),
-    /// The log up to the snapshot's index is no longer needed. Entries after it stay if the log has the snapshot's
-    /// index with the snapshot's term (it was taken here); otherwise the whole log goes (it came from the leader, and
-    /// what followed in our log conflicts with it). A snapshot older than the group's present one changes nothing;
-    /// the same one again only moves it to the end of the log on disk.
+    /// A snapshot that supersedes the log up to its index.
+    ///
+    /// Later entries are kept if the log has an entry with the snapshot's index and term. Otherwise they conflict with
+    /// the leader's log and are discarded. A snapshot older than the current one is ignored. Writing the same snapshot
+    /// again only moves it to the end of the log on disk.
     Snapshot(GroupId, Snapshot),
-    /// The group is gone.
+    /// Deletes all state of the group.
     Forget(GroupId),
-    /// The disk by which this node knows another founder of the cluster.
+    /// The first disk id that this node received from another founder.
     Known(NodeId, DiskId),
     /// The cluster that this disk belongs to.
     Home(Home),
-    /// What the commands in the log mean from here on, as `broker/README.md` counts formats. Programs that know of none
-    /// (those of formats 1 and 2) cannot read it, and so leave a log alone whose commands they would misunderstand.
+    /// The storage format of the commands that follow, as numbered in `broker/README.md`. Versions that use formats 1
+    /// and 2 cannot decode this record, so they refuse a log that they would misread.
     Format(u8),
 }
 
 /// The cluster that a disk belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
-    /// The cluster's name: the disk of the node that led its metadata first.
+    /// The cluster id: the disk id of the first metadata leader.
     pub cluster: Option<DiskId>,
-    /// The disk takes part since the cluster began.
+    /// Whether this disk has been a member since the cluster was bootstrapped.
     pub original: bool,
 }
 
 impl Record {
-    /// About how large it is on disk, where it may be large.
+    /// Returns the size of the record's entry or snapshot data, or 0 for other records.
     pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Append(_, entries) => entries.iter().map(|entry| entry.data.len()).sum(),
@@ -132,7 +134,7 @@ impl Record {
         }
     }
 
-    /// The group whose log it belongs to.
+    /// Returns the record's group. Node-wide records belong to the metadata group.
     pub(crate) fn group(&self) -> GroupId {
         match self {
             Self::Known(..) | Self::Home(_) | Self::Format(_) => GroupId::META,
@@ -143,7 +145,7 @@ impl Record {
     }
 }
 
-/// One group as recovery found it. The log's first entry is at `snapshot.index + 1`.
+/// A group's state as recovered from disk. The first entry is at `snapshot.index + 1`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecoveredGroup {
     pub hard_state: HardState,

@@ -1,4 +1,4 @@
-//! Pages that were read a moment ago: messages leave a queue in the order in which they lie there.
+//! An LRU cache of pages. Queues deliver messages in stored order, so consecutive reads usually hit the same page.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::PagePlace;
 
-/// Memory for pages that were read, in bytes.
+/// The capacity of the page cache, in bytes.
 const CACHE_BYTES_MAX: usize = 32 << 20;
 
 #[derive(Default)]

@@ -1,12 +1,12 @@
-//! Messages that a queue keeps on disk instead of in memory, in pages: each written once and read as a whole.
+//! Stores queue messages on disk in pages. A page is written once and read as a whole.
 //!
-//! A queue names its pages in its snapshots. So a page is durable before the record of the log that names it, and its
-//! file is free once no queue has a page of it any more and no durable snapshot names one: then it is written over, as
-//! those of the log are, or removed if there are enough of them. The last few pages of a file move to another one, or a
-//! message that nobody acks would keep all that was written around it. Files are never continued after a restart, and
-//! what no snapshot names is removed then.
+//! Queue snapshots reference pages, so a page must be durable before the snapshot's log record. A file is free once no
+//! queue or durable snapshot references any of its pages. Free files are recycled, or deleted if there are enough
+//! spares. Live pages are moved out of sparse files, so that one unacked message does not pin a whole file. After a
+//! restart, existing files are never appended to, and unreferenced files are deleted.
 //!
-//! No two pages share a disk sector: a power loss may ruin the one that is being written, with what was synced there.
+//! Pages never share a disk sector, because a power loss can destroy the sector being written, including data synced
+//! earlier.
 
 use std::{
     cell::{Cell, RefCell},
@@ -26,25 +26,25 @@ use crate::{
     platform::{Disk, File, GroupId, LogIndex, OpenMode},
 };
 
-/// How the names of the files of pages begin.
+/// The name prefix of page files.
 pub const PAGE_FILE_PREFIX: &str = "pages-";
 
-/// Free files that are kept.
+/// The maximum number of free files kept for recycling.
 const SPARE_MAX: usize = 4;
 
-/// So many indexes are read one after the other at a start.
+/// The minimum number of page indexes per concurrent reader during recovery.
 const READ_IN_A_ROW: usize = 64;
 
 static ZEROS: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
 
-/// Where a page is on disk, and what it must hold.
+/// A page's location on disk, with its size and checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PagePlace {
     pub(super) file: u64,
     offset: u64,
     bytes: u32,
     checksum: u64,
-    /// Right behind the page: what stays in memory of it.
+    /// The size of the page's index, which follows the contents on disk and also stays in memory.
     index_bytes: u32,
     index_checksum: u64,
 }
@@ -55,33 +55,33 @@ impl PagePlace {
         u64::from(self.bytes) + u64::from(self.index_bytes)
     }
 
-    /// Bytes of the sectors that it takes.
+    /// Returns the size of the page and its index, rounded up to whole sectors.
     fn padded(&self) -> u64 {
         self.total().next_multiple_of(SECTOR_BYTES as u64)
     }
 
-    /// Whether this is what the place must hold.
+    /// Returns whether `contents` and `index` match the stored checksums.
     pub(crate) fn fits(&self, contents: &[u8], index: &[u8]) -> bool {
         (xxh3_64(contents), xxh3_64(index)) == (self.checksum, self.index_checksum)
     }
 }
 
-/// A page that somebody needs.
+/// A reference-counted handle that keeps a page from being freed.
 #[derive(Clone)]
 pub struct Page(Rc<Inner>);
 
 struct Inner {
-    /// It may move, out of a file that holds little else.
+    /// The current location and file. They change when the page is moved out of a sparse file.
     at: RefCell<(PagePlace, Rc<PageFile>)>,
     index: Bytes,
     /// The contents, until they are on disk.
     unwritten: RefCell<Option<Bytes>>,
 }
 
-/// Shared by the pages of a file, and by the snapshots that name them: without any it can go.
+/// A page file, reference-counted by its pages and the snapshots that use them. An unreferenced file can be freed.
 #[derive(Default)]
 struct PageFile {
-    /// Bytes that were written to it.
+    /// The used length of the file.
     bytes: Cell<u64>,
 }
 
@@ -96,7 +96,7 @@ impl Page {
         self.0.at.borrow().0
     }
 
-    /// What was put beside the page to stay in memory.
+    /// Returns the page's index, which stays in memory.
     pub fn index(&self) -> &Bytes {
         &self.0.index
     }
@@ -121,7 +121,7 @@ pub struct Pages<D: Disk> {
     disk: D,
     known: Rc<RefCell<Known>>,
     open: Rc<RefCell<Option<Open<D::File>>>>,
-    /// Files that nobody needs, to be written over.
+    /// Unused files kept for recycling.
     spare: Rc<RefCell<Vec<u64>>>,
     room: Rc<DiskRoom>,
 }
@@ -143,22 +143,22 @@ impl<D: Disk> Clone for Pages<D> {
 struct Known {
     file_bytes: u64,
     files: BTreeMap<u64, Rc<PageFile>>,
-    /// By file and offset, also where they were before they moved.
+    /// Pages by file and offset. A relocated page is also listed at its old locations.
     pages: BTreeMap<(u64, u64), (PagePlace, Weak<Inner>)>,
-    /// Where the next page goes.
+    /// The file and offset for the next page.
     file: u64,
     offset: u64,
     unwritten: VecDeque<Page>,
     unwritten_bytes: u64,
-    /// What the snapshots of each group name, oldest first: of one that is durable, and of those on their way.
+    /// The pages referenced by each group's snapshots, oldest first: the durable snapshot, then those being written.
     named: BTreeMap<GroupId, VecDeque<Named>>,
     cache: Cache,
 }
 
 struct Named {
-    /// The snapshot's.
+    /// The log index of the snapshot.
     index: LogIndex,
-    /// Each with the file in which the snapshot has it.
+    /// Each page, with the file in which the snapshot references it.
     pages: Vec<(Page, Rc<PageFile>)>,
 }
 
@@ -173,10 +173,10 @@ impl Named {
 }
 
 impl<D: Disk> Pages<D> {
-    /// The pages that the snapshots of `groups` name. Whatever else there is goes.
+    /// Loads the pages referenced by the snapshots of `groups`, and deletes all other page files.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if one is missing or damaged; [`StorageError::Io`].
+    /// [`StorageError::Corrupt`] if a page is missing or damaged; [`StorageError::Io`].
     pub async fn recover(disk: D, groups: &BTreeMap<GroupId, RecoveredGroup>) -> Result<Self, StorageError> {
         let known = Known { file_bytes: PAGE_FILE_BYTES, ..Known::default() };
         let pages =
@@ -198,35 +198,34 @@ impl<D: Disk> Pages<D> {
         Ok(pages)
     }
 
-    /// From now on a file takes no further page once it has `bytes` bytes.
+    /// Sets the size at which a page file is full.
     pub fn with_files_of(self, bytes: u64) -> Self {
         self.known.borrow_mut().file_bytes = bytes;
         self
     }
 
-    /// Plants a bug, right after recovery: the next file has the number of the last one that was found.
+    /// Planted bug: reuses the number of the last recovered file for the next file. Call right after recovery.
     pub(crate) fn repeat_last_number(&self) {
         let mut known = self.known.borrow_mut();
         known.file = known.file.saturating_sub(1).max(1);
     }
 
-    /// What a full file has, in bytes.
+    /// Returns the size at which a page file is full.
     pub fn file_bytes(&self) -> u64 {
         self.known.borrow().file_bytes
     }
 
-    /// The room on the disk, which pages share with the log.
+    /// Returns the free-space estimate shared by pages and the log.
     pub(crate) fn room(&self) -> &DiskRoom {
         &self.room
     }
 
-    /// Bytes on disk that can be written over.
+    /// Returns the total size of the spare files kept for recycling.
     pub fn spare_bytes(&self) -> u64 {
         self.spare.borrow().len() as u64 * self.file_bytes()
     }
 
-    /// Reads the indexes of pages that an earlier run of this node wrote. Each is a small read of its own, so that many
-    /// are read in four parts at once.
+    /// Loads page indexes during recovery. Each needs a small read, so up to four readers run concurrently.
     async fn find_all(&self, places: &[PagePlace]) -> Result<Vec<Page>, StorageError> {
         let mut parts = places.chunks(places.len().div_ceil(4).max(READ_IN_A_ROW));
         let mut part = || {
@@ -243,7 +242,7 @@ impl<D: Disk> Pages<D> {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Reads the index of a page that an earlier run of this node wrote. `last` is the file of the page before it.
+    /// Loads and verifies one page's index during recovery. `last` caches the most recently opened file.
     async fn find(&self, place: PagePlace, last: &mut Option<Open<D::File>>) -> Result<Page, StorageError> {
         let name = name(place.file);
         let open = match last.take().filter(|open| open.number == place.file) {
@@ -265,7 +264,7 @@ impl<D: Disk> Pages<D> {
         Ok(self.known.borrow_mut().add(place, index.into(), None))
     }
 
-    /// Takes a page to write. `index` stays in memory as long as anybody has the page.
+    /// Adds a page, to be written by the next flush. `index` stays in memory while the page is referenced.
     pub fn put(&self, contents: Bytes, index: Bytes) -> Page {
         let mut known = self.known.borrow_mut();
         let place = known.next_place(&contents, &index);
@@ -274,15 +273,15 @@ impl<D: Disk> Pages<D> {
         page
     }
 
-    /// The page at `place`, if anybody has it.
+    /// Returns the page at `place`, if it is still referenced.
     pub fn recall(&self, place: &PagePlace) -> Option<Page> {
         let known = self.known.borrow();
         let (found, page) = known.pages.get(&(place.file, place.offset))?;
         if found == place { page.upgrade().map(Page) } else { None }
     }
 
-    /// The pages that the group's newest snapshot names and that hold the same as another node's at `places`, by these.
-    /// None stands for two.
+    /// Maps another node's `places` to identical pages in the group's latest local snapshot. Each local page is used at
+    /// most once.
     pub(crate) fn alike(&self, group: GroupId, places: &[PagePlace]) -> BTreeMap<PagePlace, Page> {
         let anywhere = |place: PagePlace| PagePlace { file: 0, offset: 0, ..place };
         let known = self.known.borrow();
@@ -299,9 +298,9 @@ impl<D: Disk> Pages<D> {
         self.known.borrow().unwritten_bytes
     }
 
-    /// Whether all these pages are there, and durable.
+    /// Returns whether all these pages exist and are durable.
     pub fn have_written(&self, places: &[PagePlace]) -> bool {
-        // The youngest are the last to be written.
+        // Check the newest pages first, because they are written last.
         places.iter().rev().all(|place| self.recall(place).is_some_and(|page| page.0.unwritten.borrow().is_none()))
     }
 
@@ -310,10 +309,10 @@ impl<D: Disk> Pages<D> {
         !self.known.borrow().unwritten.is_empty()
     }
 
-    /// Makes all pages durable that were put so far. `unsynced` is a planted bug.
+    /// Writes and syncs all pages added so far. `unsynced` is a planted bug that skips the fsync.
     ///
     /// # Errors
-    /// [`StorageError::Io`], after which the node must end.
+    /// [`StorageError::Io`], after which the node must stop.
     pub async fn flush(&self, unsynced: bool) -> Result<(), StorageError> {
         let pages: Vec<Page> = self.known.borrow().unwritten.iter().cloned().collect();
         for of_file in pages.chunk_by(|one, next| one.place().file == next.place().file) {
@@ -321,9 +320,9 @@ impl<D: Disk> Pages<D> {
             let (name, file) = (name(number), self.open(number).await?);
             for page in of_file {
                 let contents = page.0.unwritten.borrow().clone();
-                let contents = contents.expect("only this clears it, and it runs once at a time");
+                let contents = contents.expect("only flush clears the contents, and flushes do not overlap");
                 let place = page.place();
-                // The file would end within a sector otherwise, which the next write would change.
+                // Pad to a sector boundary, so that the next write does not touch this page's last sector.
                 let zeros = Bytes::from_static(&ZEROS[..(place.padded() - place.total()) as usize]);
                 let pieces = [contents, page.0.index.clone(), zeros];
                 file.write_pieces(place.offset, &pieces, false).await.map_err(StorageError::io("write", &name))?;
@@ -341,7 +340,7 @@ impl<D: Disk> Pages<D> {
         Ok(())
     }
 
-    /// The file to write to.
+    /// Returns page file `number` for writing, creating or recycling a file if it is not already open.
     async fn open(&self, number: u64) -> Result<Rc<D::File>, StorageError> {
         if let Some(open) = self.open.borrow().as_ref().filter(|open| open.number == number) {
             return Ok(Rc::clone(&open.file));
@@ -358,15 +357,15 @@ impl<D: Disk> Pages<D> {
         unwritten.or_else(|| self.known.borrow_mut().cache.get(page.place()))
     }
 
-    /// The contents of a page.
+    /// Returns a page's contents from memory or disk.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the disk holds something else; [`StorageError::Io`].
+    /// [`StorageError::Corrupt`] on a checksum mismatch; [`StorageError::Io`].
     pub async fn read(&self, page: &Page) -> Result<Bytes, StorageError> {
         if let Some(contents) = self.look(page) {
             return Ok(contents);
         }
-        // The page may move meanwhile; its old file is not written over as long as somebody reads it.
+        // Keep a reference to the file, so that it is not recycled if the page is relocated during the read.
         let (place, _file) = page.0.at.borrow().clone();
         let name = name(place.file);
         let file = self.disk.open(&name, OpenMode::Existing).await.map_err(StorageError::io("open", &name))?;
@@ -379,7 +378,7 @@ impl<D: Disk> Pages<D> {
         Ok(contents)
     }
 
-    /// A snapshot of the group's state at `index` is about to be written that names these pages, which are all there.
+    /// Pins pages for the group's snapshot at `index`, which is about to be written. All the pages must exist.
     pub fn name(&self, group: GroupId, index: LogIndex, places: &[PagePlace]) {
         let named = places.iter().filter_map(|place| self.recall(place)).collect();
         let mut known = self.known.borrow_mut();
@@ -388,7 +387,7 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// That snapshot is durable: what only earlier ones name is not needed for their sake.
+    /// Releases the pages pinned by earlier snapshots, now that the snapshot at `index` is durable.
     pub fn named(&self, group: GroupId, index: LogIndex) {
         if let Some(named) = self.known.borrow_mut().named.get_mut(&group) {
             let earlier = named.iter().position(|named| named.index == index).unwrap_or(0);
@@ -396,23 +395,23 @@ impl<D: Disk> Pages<D> {
         }
     }
 
-    /// The group is gone.
+    /// Releases the pages pinned by the snapshots of a deleted group.
     pub fn forget(&self, group: GroupId) {
         self.known.borrow_mut().named.remove(&group);
     }
 
-    /// Bytes of the pages that the group's newest snapshot names.
+    /// Returns the total size of the pages that the group's latest snapshot references.
     pub fn named_bytes(&self, group: GroupId) -> u64 {
         let known = self.known.borrow();
         let newest = known.named.get(&group).and_then(VecDeque::back);
         newest.map_or(0, |named| named.pages.iter().map(|(page, _)| page.place().total()).sum())
     }
 
-    /// Moves pages out of files that hold little else, of at least `least` bytes. The groups whose snapshots still name
-    /// these files: they need new ones.
+    /// Moves live pages out of sparse files of at least `file_bytes_min` bytes. Returns the groups that need a new
+    /// snapshot to release those files.
     ///
     /// # Errors
-    /// As [`Self::read`].
+    /// See [`Self::read`].
     pub async fn gather(&self, least: u64) -> Result<BTreeSet<GroupId>, StorageError> {
         let scattered = self.known.borrow().scattered(least);
         for page in &scattered {
@@ -430,7 +429,7 @@ impl<D: Disk> Pages<D> {
         Ok(known.named.iter().filter(|(_, named)| names(named)).map(|(group, _)| *group).collect())
     }
 
-    /// Finds the files that nobody needs, and keeps a few of them to be written over.
+    /// Frees unreferenced files. A few are kept for recycling, and the rest are deleted.
     ///
     /// # Errors
     /// [`StorageError::Io`].
@@ -457,7 +456,7 @@ impl<D: Disk> Pages<D> {
         Ok(())
     }
 
-    /// Removes the files that were kept to be written over.
+    /// Deletes the spare files kept for recycling.
     pub(crate) async fn give_back(&self) -> Result<(), StorageError> {
         for number in self.spare.take() {
             self.remove(number).await?;
@@ -481,7 +480,7 @@ impl Known {
         self.unwritten.push_back(page.clone());
     }
 
-    /// Where a page goes that is put now.
+    /// Allocates the location for a new page.
     fn next_place(&mut self, contents: &Bytes, index: &Bytes) -> PagePlace {
         let length = |bytes: &Bytes| u32::try_from(bytes.len()).expect("a page stays below 4 GiB");
         if self.offset >= self.file_bytes {
@@ -514,8 +513,8 @@ impl Known {
         self.pages.insert((place.file, place.offset), (place, Rc::downgrade(&page.0)));
     }
 
-    /// The pages in files of which less than a quarter is needed, as many as fill one. A small page needs its whole
-    /// sector, here as wherever it goes.
+    /// Returns up to one file's worth of pages from files that are less than a quarter live. Page sizes are rounded up
+    /// to whole sectors.
     fn scattered(&self, least: u64) -> Vec<Page> {
         let mut needed: BTreeMap<u64, (u64, Vec<Page>)> = BTreeMap::new();
         let there = self.pages.values().filter_map(|(place, page)| Some((place, Page(page.upgrade()?))));
@@ -541,7 +540,7 @@ impl Known {
     }
 }
 
-/// Checks that every page file exists that the snapshots of `groups` name, and is long enough.
+/// Checks that every page file referenced by the snapshots of `groups` exists and is long enough.
 pub(super) async fn check_files<D: Disk>(
     disk: &D,
     groups: &BTreeMap<GroupId, RecoveredGroup>,
@@ -567,7 +566,8 @@ pub(super) async fn check_files<D: Disk>(
     Ok(())
 }
 
-/// The pages that a snapshot names, and the rest of it, which counts them from 0. Only some of format 5 name any.
+/// Splits a snapshot into its page list and its state, which refers to pages by position in that list. Only format 5
+/// snapshots can have pages.
 pub fn named_in(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
     match format::version(snapshot) {
         (format::PAGED, named) => postcard::take_from_bytes(named).unwrap_or((Vec::new(), named)),
@@ -575,7 +575,7 @@ pub fn named_in(snapshot: &[u8]) -> (Vec<PagePlace>, &[u8]) {
     }
 }
 
-/// How many pages a snapshot names.
+/// Returns the number of pages that a snapshot references.
 pub(crate) fn count_named(snapshot: &[u8]) -> u64 {
     match format::version(snapshot) {
         (format::PAGED, named) => postcard::take_from_bytes(named).map_or(0, |(count, _)| count),
@@ -583,7 +583,7 @@ pub(crate) fn count_named(snapshot: &[u8]) -> u64 {
     }
 }
 
-/// What a snapshot begins with that names these pages.
+/// Encodes the snapshot header that lists `places`.
 pub(crate) fn begin_naming(places: &[PagePlace]) -> Vec<u8> {
     postcard::to_extend(places, format::begin(format::PAGED)).expect("a list of numbers always encodes")
 }

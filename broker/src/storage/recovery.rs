@@ -1,22 +1,19 @@
-//! Reading the log back after a stop of any kind.
+//! Recovers the log after a shutdown, crash or power loss.
 //!
-//! What may be found, and what it means:
-//! - Every segment but the last was durable as a whole before the next one got its name. Any damage there is damage
-//!   to synced data: refused.
-//! - The last segment may end in a torn tail: after a power loss any subset of the sectors that were written since
-//!   the last sync may have survived, so there may be zeros, halves of frames, and sound frames behind a hole. The
-//!   tail begins at the first frame that is not sound. Every frame tells how far
-//!   the segment had been synced when it was written; if a sound frame anywhere behind the damage says that the damaged
-//!   place had been, then this is no torn tail but damage, refused. Otherwise the tail is cut: nothing in it was ever
-//!   reported as durable, and what lies behind a hole must not be taken without what came before.
-//! - Behind its last frame, it may also hold what an older segment has left in its file. Those frames name the older
-//!   one.
-//! - So damage to synced data goes unnoticed in one case only: it hits the last frames of the last segment, and no
-//!   later frame that vouches for them survived. From the outside this is the same as a power loss before the sync.
+//! - Every segment except the last was fully durable before the next was created. Damage there is corruption, and
+//!   recovery fails.
+//! - The last segment may have a torn tail. Any subset of the sectors written since the last fsync may survive a power
+//!   loss, leaving zeros, partial frames and valid frames after a gap. The tail starts at the first invalid frame. Each
+//!   frame records how far the segment was synced when it was written. If a later valid frame shows that the damaged
+//!   offset was synced, recovery fails. Otherwise the whole tail is discarded: none of it was reported as durable, and
+//!   frames after a gap depend on the missing ones.
+//! - A recycled file may have stale frames after its last frame. They carry an older segment number.
+//! - Corruption therefore goes undetected in one case only: it affects the final frames of the last segment, and no
+//!   later frame shows that they were synced. This is indistinguishable from a power loss before the fsync.
 //!
-//! A segment is never continued after a restart: a synced copy without the cut tail takes its place, and a new one
-//! begins. So remains of a cut tail can never line up with new frames, and a power loss during recovery finds the
-//! segment as it was: to write over synced frames, even with the same bytes, could tear them.
+//! A segment is never appended to after a restart. It is replaced by a synced copy without the tail, and a new segment
+//! is started. So remains of a discarded tail cannot line up with new frames, and a power loss during recovery leaves
+//! the segment intact. Overwriting synced frames in place, even with the same bytes, could tear them.
 
 use std::collections::BTreeMap;
 
@@ -34,11 +31,11 @@ use crate::{
     platform::{Disk, File, GroupId, LogIndex, NodeId, OpenMode, Sabotage},
 };
 
-/// The log as it was found. All of it is durable.
+/// The recovered log, all of which is durable.
 pub(super) struct Recovered {
     pub(super) segments: Vec<Segment>,
     pub(super) manifest: Manifest,
-    /// The number for the first segment if there is none.
+    /// The number to give the first segment if the log has no segments.
     pub(super) number_first: u64,
     /// The checksum of the last frame.
     pub(super) previous: u32,
@@ -48,7 +45,7 @@ pub(super) struct Recovered {
     pub(super) home: Option<Home>,
 }
 
-/// `planted` is a bug of recovery, or none.
+/// Replays and validates the log, and discards any torn tail. `planted` optionally enables a recovery bug.
 pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Result<Recovered, StorageError> {
     let unsynced = planted == Some(Sabotage::CopyUnsynced);
     let numbers = segment::list(disk).await?;
@@ -98,7 +95,7 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
     pages::check_files(disk, &groups).await?;
     // All checks have passed: only now may the folder change.
     match tail {
-        // Nothing of it was ever durable; its number is free again.
+        // No frame of this segment was durable, so its number can be reused.
         Some((number, _, Scan { end: 0, .. })) => segment::remove(disk, number).await?,
         Some((number, bytes, scanned)) => settle_tail(disk, number, &bytes, &scanned, unsynced).await?,
         None => {}
@@ -112,11 +109,11 @@ pub(super) async fn recover<D: Disk>(disk: &D, planted: Option<Sabotage>) -> Res
     Ok(Recovered { segments, manifest, number_first, previous, extents, groups, known, home })
 }
 
-/// Puts a durable copy of the last segment's sound frames in its place.
+/// Replaces the last segment with a durable copy of its valid frames.
 ///
-/// Also if nothing is to be cut: when a sync failed in the previous life, the kernel may hold these pages as clean
-/// though the disk lacks them. The copy's pages are dirty, so that its sync means what it says.
-/// `unsynced` is a planted bug: there is no sync.
+/// This is needed even without a torn tail. After a failed fsync in the previous process, the kernel may mark pages as
+/// clean that never reached the disk. The copy's pages are dirty, so its fsync writes them. `unsynced` is a planted bug
+/// that skips the fsync.
 async fn settle_tail<D: Disk>(
     disk: &D,
     number: u64,
@@ -127,7 +124,7 @@ async fn settle_tail<D: Disk>(
     let sound = &bytes[..scanned.end.min(bytes.len())];
     let name = segment::name(number);
     match replace(disk, &name, sound, scanned.end as u64, unsynced).await {
-        // Without space for a copy, the tail is cut in place.
+        // Without space for a copy, truncate the file in place.
         Err(error) if error.is_disk_full() => {
             let file = disk.open(&name, OpenMode::Existing).await.map_err(StorageError::io("open", &name))?;
             file.set_len(scanned.end as u64).await.map_err(StorageError::io("cut", &name))?;
@@ -137,17 +134,18 @@ async fn settle_tail<D: Disk>(
     }
 }
 
-/// What one segment holds.
+/// The result of scanning one segment.
 struct Scan {
-    /// The end of its last sound frame in sequence, and of the last sector of that one.
+    /// The offset after the last consecutive valid frame, including its padding.
     end: usize,
-    /// What is wrong at `end`, if the file goes on there.
+    /// The read error at `end`, if the file continues past it.
     damage: Option<&'static str>,
     /// The checksum of the last frame.
     previous: Option<u32>,
 }
 
-/// Replays a segment's sound frames. `previous` is `None` for the oldest segment: what it continues is gone.
+/// Replays a segment's valid frames. `previous` is the checksum of the preceding frame, or `None` for the oldest
+/// segment.
 fn scan(bytes: &[u8], number: u64, previous: Option<u32>, replay: &mut Replay) -> Result<Scan, StorageError> {
     let name = segment::name(number);
     let mut scan = Scan { end: 0, damage: None, previous };
@@ -159,9 +157,10 @@ fn scan(bytes: &[u8], number: u64, previous: Option<u32>, replay: &mut Replay) -
                 break;
             }
         };
-        // Both are sound, so something between them is gone: no power loss does that to a file that is only appended.
+        // Both frames are valid, so data between them is missing. A power loss cannot cause that in an append-only
+        // file.
         if scan.previous.is_some_and(|previous| frame.place.previous != previous) {
-            let detail = "what comes right before it is missing".to_owned();
+            let detail = "the preceding record is missing".to_owned();
             return Err(StorageError::Corrupt { file: name, offset: frame.place.offset, detail });
         }
         for record in frame.records(&name)? {
@@ -176,7 +175,7 @@ fn scan(bytes: &[u8], number: u64, previous: Option<u32>, replay: &mut Replay) -
     Ok(scan)
 }
 
-/// The groups while their records are read.
+/// The state rebuilt while replaying the log.
 #[derive(Default)]
 struct Replay {
     groups: BTreeMap<GroupId, Replayed>,
@@ -184,9 +183,9 @@ struct Replay {
     home: Option<Home>,
     /// The log was written by a version that keeps a manifest.
     has_manifest: bool,
-    /// A planted bug: entries replace those of the same indexes only.
+    /// Planted bug: an append keeps the conflicting entries after its last index.
     keeps_tails: bool,
-    /// A planted bug: every snapshot takes the place of its group's whole log.
+    /// Planted bug: every snapshot discards its group's entire log.
     always_replaces: bool,
 }
 
@@ -219,12 +218,12 @@ impl Replay {
                 self.known.insert(node, disk);
             }
             Stored::Home(home) => self.home = Some(home),
-            // Commands of all formats so far are told apart by themselves.
+            // Commands of all existing formats can be decoded without knowing the format.
             Stored::Format(format) => self.has_manifest |= format >= format::MANIFEST,
         }
     }
 
-    /// Checks that every group's log is whole.
+    /// Checks that each group's entries start right after its snapshot, or at index 1.
     fn check(&self, oldest: &str) -> Result<(), StorageError> {
         for (group, replayed) in &self.groups {
             let begins = replayed.snapshot.as_ref().map_or(0, |snapshot| snapshot.index.0) + 1;
@@ -247,7 +246,7 @@ impl Replayed {
         }
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
         if self.extent.next().is_some_and(|next| first > next) {
-            // What lies between was in segments that are gone: a snapshot further on covers it, and all before it.
+            // The gap was in deleted segments. A later snapshot covers it and all earlier entries.
             self.entries.clear();
         }
         self.extent.append(&entries, segment);

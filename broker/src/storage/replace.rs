@@ -1,12 +1,12 @@
-//! A file that is replaced as a whole: after a power loss at any moment, the old one is there or the new one.
+//! Atomic file replacement: after a power loss, either the old or the new contents exist.
 
 use std::io;
 
 use super::StorageError;
 use crate::platform::{Disk, File, OpenMode};
 
-/// Puts `bytes` in the place of the file `name`, with zeros up to the length `len` behind them. Durable when it
-/// returns. `unsynced` is a planted bug: there is no sync of the contents.
+/// Atomically and durably replaces the file `name` with `bytes`, padded with zeros to `len`. `unsynced` is a planted
+/// bug that skips the fsync of the contents.
 pub(super) async fn replace<D: Disk>(
     disk: &D,
     name: &str,
@@ -15,8 +15,8 @@ pub(super) async fn replace<D: Disk>(
     unsynced: bool,
 ) -> Result<(), StorageError> {
     let copy = format!("{name}.new");
-    // If power was lost during an earlier rename, both names may lead to the same file. So the copy is never written
-    // over: that would destroy what it is to replace.
+    // After a power loss during a rename, both names may refer to the same file. So remove an old copy first:
+    // overwriting it could destroy the original.
     match disk.remove(&copy).await {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(StorageError::io("remove", &copy)(error)),
         _ => {}

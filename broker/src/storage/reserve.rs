@@ -14,7 +14,7 @@ const BYTES_MAX: u64 = 16 << 20;
 /// How often a node without a reserve checks whether there is space for one.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Deletes the reserve if the disk has less space left than the reserve takes.
+/// Deletes the reserve file if the free space is less than the file's size.
 pub(crate) async fn release_if_full<D: Disk>(disk: &D) -> io::Result<()> {
     let Some(free) = disk.free().await? else { return Ok(()) };
     let file = match disk.open(RESERVE_FILE, OpenMode::Existing).await {

@@ -1,31 +1,30 @@
-//! What is known of the room on a node's disk between two looks at it.
+//! Estimates free disk space between measurements.
 //!
-//! A look says what is left. From that, all that is written is taken off until the next look, and what the node has
-//! accepted and not yet written is set aside. Space that comes back counts from the next look on, so the estimate errs
-//! on the safe side.
+//! Writes are subtracted from the last measurement, and space is reserved for data that is accepted but not yet
+//! written. Freed space counts only from the next measurement, so the estimate is conservative.
 
 use std::cell::Cell;
 
-/// So many bytes are accepted between two ticks however little is left: elections and acks must go on.
+/// The bytes accepted per tick even without free space, so that elections and acks can proceed.
 const TRICKLE_BYTES: u64 = 32 << 10;
 
-/// Shared by all that write to the disk.
+/// The free-space estimate, shared by all writers to the disk.
 #[derive(Debug, Default)]
 pub(crate) struct DiskRoom {
-    /// The disk is nearly full: the log gives back at once what it can.
+    /// Whether the disk is nearly full, in which case the log frees space immediately.
     short: Cell<bool>,
-    /// Bytes that may still be written; `None`: any.
+    /// The bytes that may still be written, or `None` if unlimited.
     left: Cell<Option<u64>>,
-    /// Bytes that are going to be written.
+    /// The bytes reserved for upcoming writes.
     reserved: Cell<u64>,
-    /// Bytes that were accepted without room since the last tick.
+    /// The bytes accepted beyond the limit since the last tick.
     trickled: Cell<u64>,
-    /// Bytes of snapshots from other nodes for which there was no room.
+    /// The size of the incoming snapshots that were declined for lack of space.
     wanted: Cell<u64>,
 }
 
 impl DiskRoom {
-    /// The result of a look at the disk.
+    /// Resets the estimate from a new measurement.
     pub(crate) fn measured(&self, left: Option<u64>, short: bool) {
         self.left.set(left);
         self.short.set(short);
@@ -39,12 +38,12 @@ impl DiskRoom {
         self.left.get().is_some()
     }
 
-    /// So many bytes were written, or will be without anybody being asked.
+    /// Subtracts bytes that were written, or will be written unconditionally.
     pub(crate) fn spend(&self, bytes: u64) {
         self.left.set(self.left.get().map(|left| left.saturating_sub(bytes)));
     }
 
-    /// Sets `bytes` aside, if there is room for them or they are very few.
+    /// Reserves `bytes` if they fit in the free space or in this tick's [`TRICKLE_BYTES`]. Returns whether they did.
     pub(crate) fn try_reserve(&self, bytes: u64) -> bool {
         if self.left.get().is_some_and(|left| self.reserved.get() + bytes > left) {
             if self.trickled.get() + bytes > TRICKLE_BYTES {
@@ -56,17 +55,17 @@ impl DiskRoom {
         true
     }
 
-    /// Sets `bytes` aside, whether there is room or not.
+    /// Reserves `bytes` regardless of free space.
     pub(crate) fn reserve(&self, bytes: u64) {
         self.reserved.set(self.reserved.get() + bytes);
     }
 
-    /// So many of the bytes that were set aside will not come.
+    /// Cancels a reservation of `bytes`.
     pub(crate) fn release(&self, bytes: u64) {
         self.reserved.set(self.reserved.get().saturating_sub(bytes));
     }
 
-    /// To be called at each tick, with what is going to be written and what had no room.
+    /// Sets the reserved and declined totals, and resets the per-tick allowance. Called on every tick.
     pub(crate) fn recount(&self, reserved: u64, wanted: u64) {
         self.reserved.set(reserved);
         self.wanted.set(wanted);

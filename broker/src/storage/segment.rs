@@ -1,4 +1,4 @@
-//! The files of the log: `wal-0000000001`, `wal-0000000002`, …, without holes.
+//! Log segment files, numbered consecutively: `wal-0000000001`, `wal-0000000002`, and so on.
 
 use super::StorageError;
 use crate::platform::{Disk, File, OpenMode};
@@ -21,12 +21,12 @@ pub(super) fn number_of(name: &str) -> Option<u64> {
     (digits.len() >= 10 && digits.bytes().all(|digit| digit.is_ascii_digit())).then(|| digits.parse().ok()).flatten()
 }
 
-/// The numbers of all segments on disk, rising by one.
+/// Returns the segment numbers on disk in ascending order. Fails if there is a gap.
 pub(super) async fn list<D: Disk>(disk: &D) -> Result<Vec<u64>, StorageError> {
     let names = disk.list().await.map_err(StorageError::io("list", "the data folder"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
     numbers.sort_unstable();
-    // Segments are removed oldest first, each removal durable before the next: a hole is never our doing.
+    // Segments are removed oldest first, and each removal is synced. So a gap means that a file was lost.
     match numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
         Some(pair) => Err(StorageError::Corrupt {
             file: name(pair[0] + 1),
@@ -37,7 +37,7 @@ pub(super) async fn list<D: Disk>(disk: &D) -> Result<Vec<u64>, StorageError> {
     }
 }
 
-/// Removes segment `number`, durably, so that a power loss cannot leave a hole among several that are removed.
+/// Removes a segment and syncs the directory, so that a power loss during several removals cannot leave a gap.
 pub(super) async fn remove<D: Disk>(disk: &D, number: u64) -> Result<(), StorageError> {
     let name = name(number);
     disk.remove(&name).await.map_err(StorageError::io("remove", &name))?;

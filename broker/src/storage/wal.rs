@@ -1,14 +1,12 @@
-//! The write-ahead log itself: append, sync, roll, make room.
+//! The write-ahead log: appending, syncing, rolling segments and freeing space.
 //!
-//! One batch is one frame, one `write_at`. [`Wal::sync`] is a future of its own, so that the node's driver can go on
-//! (step groups, and even write) while the disk works. When a segment is full, the next write syncs it and starts a new
-//! one; so every segment but the last is durable as a whole.
+//! Each batch is written as one frame in one write. [`Wal::sync`] returns an independent future, so the driver can step
+//! groups and even write during an fsync. When a segment is full, the next write syncs it and starts a new one. So
+//! every segment except the last is fully durable.
 //!
-//! A file system has to note each block that a file gains or loses, durably, which makes a sync of a small batch take
-//! half as long again. So a new segment takes the file of one that no group needs any more, if there is one, and writes
-//! over it; what is left of the old segment names another one, and so is never taken for a part of the new one. Where
-//! there is none, the file grows by many batches at a time, with zeros. (To remove a segment would even hold all syncs
-//! up for ten milliseconds.)
+//! The file system must journal block allocations, which makes the fsync of a small batch about 50% slower. Deleting a
+//! segment can delay all fsyncs by 10 ms. So new segments recycle unused files. Stale frames are recognised by their
+//! old segment number. If there is no spare file, space is preallocated with zeros, many batches at a time.
 
 use std::{
     cell::Cell,
@@ -31,10 +29,10 @@ use crate::{
     platform::{Disk, File, GroupId, LogIndex, NodeId, Sabotage},
 };
 
-/// How the log uses the disk.
+/// Settings of the write-ahead log.
 #[derive(Clone, Copy, Debug)]
 pub struct WalConfig {
-    /// A segment takes no further batch once it has this many bytes.
+    /// The size at which a segment is full, in bytes. The last batch may exceed it.
     pub segment_bytes: u64,
 }
 
@@ -44,23 +42,23 @@ impl Default for WalConfig {
     }
 }
 
-/// The log of all groups of a node. After any error it takes nothing more.
+/// The write-ahead log shared by all groups of a node. After any error it rejects further writes.
 pub struct Wal<D: Disk> {
     disk: D,
     config: WalConfig,
     manifest: Manifest,
-    /// The end of the log at the start.
+    /// The end of the log as found by recovery.
     recovered: LogPosition,
     /// All segments, oldest first; the last one is written to.
     segments: VecDeque<Segment>,
-    /// Those right before them, which nobody needs any more, oldest first.
+    /// Unused segments that precede `segments` and are kept for recycling, oldest first.
     spare: VecDeque<Segment>,
-    // Shared with a sync under way.
+    // Shared with any fsync in progress.
     file: Rc<D::File>,
-    /// How far the file has been written to, also as the file of an older segment.
+    /// The allocated length of the current file, including preallocated or recycled space.
     reach: u64,
     state: Rc<State>,
-    /// The checksum of the last frame, for the next one to name.
+    /// The checksum of the last frame, which the next frame's header includes.
     previous: u32,
     groups: BTreeMap<GroupId, Extent>,
     known: BTreeMap<NodeId, DiskId>,
@@ -68,33 +66,33 @@ pub struct Wal<D: Disk> {
     frame: FrameWriter,
     /// For a planted bug: frames share sectors.
     packed: bool,
-    /// A planted bug.
+    /// Planted bug: unused segments are never freed.
     keeps_all: bool,
-    /// A planted bug of how a segment begins.
+    /// A planted bug in segment rolling, if any.
     planted: Option<Sabotage>,
 }
 
-/// What a sync under way and the log tell each other.
+/// State shared between the log and an fsync in progress.
 #[derive(Default)]
 struct State {
     failed: Cell<bool>,
     syncing: Cell<bool>,
     segment: Cell<u64>,
-    /// Up to here the segment is durable.
+    /// The offset up to which the current segment is durable.
     synced: Cell<u64>,
 }
 
 impl<D: Disk> Wal<D> {
-    /// Recovers the log from `disk`, or begins a new one. Everything that was synced is in what it returns, and
-    /// everything in what it returns is durable.
+    /// Recovers the log from `disk`, or creates a new one. The result includes every synced record, and all of it is
+    /// durable.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] when something that was synced is damaged or missing; [`StorageError::Io`].
+    /// [`StorageError::Corrupt`] if synced data is damaged or missing; [`StorageError::Io`].
     pub async fn open(disk: D, config: WalConfig) -> Result<(Self, BTreeMap<GroupId, RecoveredGroup>), StorageError> {
         Self::open_with(disk, config, None).await
     }
 
-    /// The same, with a bug of recovery `planted`, or none.
+    /// Like [`Self::open`], with an optional planted recovery bug.
     pub(crate) async fn open_with(
         disk: D,
         config: WalConfig,
@@ -127,8 +125,8 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered.groups))
     }
 
-    /// Appends all of `records` in one write: after a power loss, all of them are recovered or none. They are durable
-    /// when a [`Wal::sync`] that was called later ends well.
+    /// Appends `records` atomically: after a power loss, either all or none are recovered. They are durable once a
+    /// later [`Wal::sync`] succeeds.
     ///
     /// # Errors
     /// [`StorageError::Discontinuous`] for entries that leave a gap; [`StorageError::Io`]; [`StorageError::Failed`].
@@ -136,10 +134,10 @@ impl<D: Disk> Wal<D> {
         if records.is_empty() { Ok(()) } else { self.write_with(records, false).await }
     }
 
-    /// The same, and then [`Wal::sync`], while no other one is under way.
+    /// Appends `records` and syncs the log. No other sync may be in progress.
     ///
     /// # Errors
-    /// Those of both.
+    /// See [`Wal::write`] and [`Wal::sync`].
     pub async fn write_and_sync(&mut self, records: &[Record]) -> Result<(), StorageError> {
         assert!(!self.state.syncing.get(), "one sync at a time");
         if records.is_empty() { self.sync().await } else { self.write_with(records, true).await }
@@ -169,12 +167,13 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Makes everything durable that was written before this call. The future may be awaited at once, or held while
-    /// other work (also [`Wal::write`]) goes on; it touches nothing that the log needs meanwhile. At most one may be
-    /// under way. Dropping it half-way counts as a failure: its result would be lost, and the disk tells it only once.
+    /// Makes all earlier writes durable.
+    ///
+    /// The future does not borrow the log, so [`Wal::write`] may be called while it is pending. At most one sync may be
+    /// in progress. Cancelling it marks the log as failed, because the kernel reports an fsync error only once.
     ///
     /// # Errors
-    /// [`StorageError::Io`], after which nothing that was not synced before may be believed; [`StorageError::Failed`].
+    /// [`StorageError::Io`], after which unsynced writes may be lost; [`StorageError::Failed`].
     pub fn sync(&self) -> impl Future<Output = Result<(), StorageError>> + use<D> {
         let (file, state) = (Rc::clone(&self.file), Rc::clone(&self.state));
         let Segment { number, bytes } = self.current();
@@ -206,7 +205,7 @@ impl<D: Disk> Wal<D> {
         self.recovered
     }
 
-    /// The log is durable up to here.
+    /// Returns the position up to which the log is durable.
     pub(crate) fn synced_position(&self) -> LogPosition {
         LogPosition { segment: self.state.segment.get(), offset: self.state.synced.get() }
     }
@@ -217,27 +216,27 @@ impl<D: Disk> Wal<D> {
         self.manifest.update(&self.disk, next).await
     }
 
-    /// Plants a bug: from now on a write shares its first sector with what was synced before it.
+    /// Plants a bug: frames are not padded, so a write shares a sector with synced data.
     pub(crate) fn pack(&mut self) {
         self.packed = true;
     }
 
-    /// Plants a bug: segments that nobody needs stay.
+    /// Plants a bug: unused segments are never freed.
     pub(crate) fn keep_all(&mut self) {
         self.keeps_all = true;
     }
 
-    /// Plants a bug of how a segment begins, or none.
+    /// Sets or clears a planted bug in segment rolling.
     pub(crate) fn plant(&mut self, bug: Option<Sabotage>) {
         self.planted = bug;
     }
 
-    /// Whether all that was written is durable.
+    /// Returns whether all writes are durable.
     pub fn is_synced(&self) -> bool {
         self.state.synced.get() == self.current().bytes
     }
 
-    /// The disks by which this node knows other founders of the cluster.
+    /// Returns the recorded disk ids of the other founders.
     pub fn known(&self) -> &BTreeMap<NodeId, DiskId> {
         &self.known
     }
@@ -247,14 +246,15 @@ impl<D: Disk> Wal<D> {
         self.home
     }
 
-    /// The groups that keep old segments on disk, once the log takes much more space than what lives in it. A new
-    /// [`Record::Snapshot`] of each (also of the same index as its last) lets the log shrink at a later roll, unless
-    /// the group has old entries behind it: those have to be appended again.
+    /// Returns the groups that pin old segments, if the log is much larger than its live data.
+    ///
+    /// A new [`Record::Snapshot`] of each, even at the same index, lets a later roll free those segments. Old entries
+    /// that the snapshot does not cover must be appended again.
     pub fn pinning_groups(&self) -> Vec<GroupId> {
         self.pinning(compaction::SEGMENTS_FLOOR)
     }
 
-    /// The same where the disk is short of room: a small log is large, then.
+    /// Like [`Self::pinning_groups`], with a lower size threshold for a nearly full disk.
     pub(crate) fn pinning_groups_of_a_small_log(&self) -> Vec<GroupId> {
         self.pinning(1)
     }
@@ -277,7 +277,7 @@ impl<D: Disk> Wal<D> {
         *self.segments.back().expect("there is always a segment to write to")
     }
 
-    /// Takes `record` into account; if it is a snapshot, tells what it does to its group's log.
+    /// Updates the tracking of live records. For a snapshot, returns its effect on the group's log.
     fn note(&mut self, record: &Record) -> Result<Option<SnapshotRule>, StorageError> {
         let segment = self.current().number;
         match record {
@@ -307,7 +307,7 @@ impl<D: Disk> Wal<D> {
         Ok(None)
     }
 
-    /// Writes the frame that is ready in `self.frame`. With `sync`, everything up to its end is durable then.
+    /// Writes the frame in `self.frame`. With `sync`, also makes the log durable up to the end of the frame.
     async fn write_frame(&mut self, sync: bool) -> Result<(), StorageError> {
         let Segment { number, bytes } = self.current();
         let place = Place { segment: number, offset: bytes, synced: self.state.synced.get(), previous: self.previous };
@@ -330,14 +330,15 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// How many zeros to write behind a frame that ends at `end`, where the file ends too. A large batch gains nothing
-    /// from them: its own blocks are many.
+    /// Returns how many zero bytes to preallocate after a frame that extends the file to `end`. Large batches get none,
+    /// because they allocate many blocks anyway.
     fn ahead(&self, end: u64) -> u64 {
         let most = self.config.segment_bytes / GROWTHS;
         if self.frame.len() * LARGE_SHARE > most { 0 } else { most.min(self.config.segment_bytes.saturating_sub(end)) }
     }
 
-    /// Ends the last segment if a large batch has made it much too long: a restart needs room for a copy of it.
+    /// Rolls the current segment if it has reached twice the configured size, because recovery needs space to copy the
+    /// last segment.
     pub(crate) async fn end_long_segment(&mut self) -> Result<(), StorageError> {
         if self.state.failed.get() {
             return Err(StorageError::Failed);
@@ -350,14 +351,14 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Goes on in a new segment.
+    /// Syncs the current segment and starts the next one.
     async fn roll(&mut self) -> Result<(), StorageError> {
         let Segment { number, bytes } = self.current();
         let name = segment::name(number);
         if self.reach > bytes {
             self.file.set_len(bytes).await.map_err(StorageError::io("cut", &name))?;
         }
-        // The name of a later segment says that this one is durable as a whole, so it has to be first.
+        // Sync first: recovery assumes that a segment is fully durable if a later one exists.
         if self.planted != Some(Sabotage::CutUnsynced) {
             self.file.sync().await.map_err(StorageError::io("sync", &name))?;
         }
@@ -370,8 +371,8 @@ impl<D: Disk> Wal<D> {
         self.begin_segment(number + 1).await
     }
 
-    /// Begins the new, empty segment `number`, which is open as `self.file`: with the hard states of all groups and the
-    /// known disks, so that they never keep an older one.
+    /// Initializes the new segment `number`, which is open as `self.file`. Its first frame repeats all hard states and
+    /// founder disk ids, so that they never pin an older segment.
     async fn begin_segment(&mut self, number: u64) -> Result<(), StorageError> {
         self.segments.push_back(Segment { number, bytes: 0 });
         self.state.segment.set(number);
@@ -396,10 +397,11 @@ impl<D: Disk> Wal<D> {
         self.let_go(SPARE_MAX).await
     }
 
-    /// Gives back at once what nobody needs any more of the log, also what is kept to be written over.
+    /// Deletes all unused segments now, including spares kept for recycling.
     ///
     /// # Errors
-    /// [`StorageError::Io`]; [`StorageError::Failed`]: what was to supersede the rest may not be there.
+    /// [`StorageError::Io`]; [`StorageError::Failed`] after an earlier failure, because the superseding records may not
+    /// be durable.
     pub async fn give_back(&mut self) -> Result<(), StorageError> {
         if self.state.failed.get() {
             return Err(StorageError::Failed);
@@ -407,7 +409,7 @@ impl<D: Disk> Wal<D> {
         if self.is_synced() { self.let_go(0).await } else { Ok(()) }
     }
 
-    /// What the live records supersede can go: everything must be durable at this moment. `spares`: files to keep.
+    /// Frees the segments that have no live records, keeping up to `spares` for recycling. All writes must be durable.
     async fn let_go(&mut self, spares: usize) -> Result<(), StorageError> {
         let current = self.current().number;
         let needed = match self.planted {
@@ -434,23 +436,23 @@ impl<D: Disk> Wal<D> {
     }
 }
 
-/// Segments that are kept to be written over: groups take snapshots every few segments, and then let go of several.
+/// The maximum number of segments kept for recycling. Snapshots typically free several segments at once.
 const SPARE_MAX: usize = 4;
 
-/// In so many steps a segment's file reaches its length, if batches are small.
+/// With small batches, a segment file is preallocated in this many steps.
 const GROWTHS: u64 = 16;
 
-/// A batch is large if it takes more than this part of such a step.
+/// A batch larger than 1/N of a preallocation step skips preallocation.
 const LARGE_SHARE: u64 = 16;
 
-/// Memory kept for the next batch.
+/// The largest frame buffer that is kept for reuse, in bytes.
 const FRAME_MEMORY_MAX: usize = 4 * 1024 * 1024;
 
 fn check_continues(group: GroupId, extent: &Extent, entries: &[super::LogEntry]) -> Result<(), StorageError> {
     let next = extent.next().unwrap_or(LogIndex(1));
     let first = entries[0].index;
     if first == LogIndex(0) || first > next {
-        let detail = format!("entry {} where {} is the next", first.0, next.0);
+        let detail = format!("got entry {}, but the next index is {}", first.0, next.0);
         return Err(StorageError::Discontinuous { group, detail });
     }
     match entries.windows(2).find(|pair| pair[0].index.0 + 1 != pair[1].index.0) {
@@ -462,7 +464,7 @@ fn check_continues(group: GroupId, extent: &Extent, entries: &[super::LogEntry])
     }
 }
 
-/// Marks the log as failed unless the operation that holds it came to a good end (an error, or a dropped future).
+/// Marks the log as failed when dropped without being disarmed, which happens on an error or cancellation.
 struct FailGuard {
     state: Option<Rc<State>>,
 }

@@ -1,4 +1,4 @@
-//! The protocol as a client sees it: one node, a raw client, and the exact answer to each right or wrong request.
+//! AMQP protocol tests. A raw client sends valid and invalid requests to a single node and checks the exact replies.
 
 mod isolation;
 mod letters;
@@ -26,13 +26,13 @@ use warren::{
 use crate::memory::{MemoryDisk, MemoryPlatform, World};
 
 const CLIENTS: &str = "clients:5672";
-/// What the tests' broker takes as a message's body at most, in bytes.
+/// The test broker's maximum message body size in bytes.
 const MESSAGE_SIZE_MAX: u64 = 100_000;
 
-/// Bytes that may wait for a queue there before its publishers are stopped.
+/// The bytes of pending publishes for a queue above which the test broker blocks publishers.
 const BACKLOG_MAX: usize = 50_000;
 
-/// Where a test's clients come from.
+/// A handle for connecting clients to the test broker.
 struct Broker {
     platform: MemoryPlatform,
 }
@@ -55,7 +55,7 @@ fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(Broker) -> F) {
     with_settings(|_| {}, test);
 }
 
-/// The same for one with other settings.
+/// Runs `test` against a single-node broker whose AMQP settings are adjusted by `set`.
 fn with_settings<F: Future<Output = ()>>(set: impl FnOnce(&mut AmqpConfig), test: impl FnOnce(Broker) -> F) {
     with_disk(MemoryDisk::default(), |config| set(&mut config.clients), test);
 }
@@ -150,7 +150,7 @@ fn each_channel_error_has_its_code_and_names_its_method() {
             client.send(number, method.clone()).await;
             assert_eq!(client.channel_error(number).await, (code, cause), "{method:?}");
         }
-        assert_eq!(client.declare(1, "q").await.message_count, 0, "other channels go on");
+        assert_eq!(client.declare(1, "q").await.message_count, 0, "other channels stay open");
     });
 }
 
@@ -276,14 +276,14 @@ fn a_requeued_message_comes_again_first_with_the_flag_and_its_count() {
         client.basic(1, nack(1)).await;
         let again = client.get(1, "q").await;
         assert_eq!((again.body.as_slice(), tag(&again.method)), (&b"first"[..], (2, true)));
-        // A nack is no failure; a reject is one.
+        // A reject counts as a failed delivery, but a nack does not.
         assert_eq!(counts(&again.properties), (0, 1));
         client.basic(1, Basic::Reject(basic::Reject { delivery_tag: 2, requeue: true })).await;
         assert_eq!(counts(&client.get(1, "q").await.properties), (1, 2));
     });
 }
 
-/// How many deliveries failed before, and how many there were.
+/// Returns the number of earlier failed deliveries and of all earlier deliveries, from the message headers.
 fn counts(properties: &basic::AMQPProperties) -> (i64, i64) {
     let headers = properties.headers().as_ref().expect("headers").inner();
     let count = |name: &str| match headers.get(name) {
@@ -347,7 +347,7 @@ fn a_queue_is_deleted_only_if_its_conditions_hold_and_what_comes_later_is_not_co
         client.send(1, delete(false, false)).await;
         let method = client.method(1).await;
         let AMQPClass::Queue(queue::AMQPMethod::DeleteOk(ok)) = method else { panic!("{method:?}") };
-        assert_eq!(ok.message_count, 1, "what the closed channel held came back");
+        assert_eq!(ok.message_count, 1, "the closed channel's message was requeued");
         client.select_confirms(1).await;
         client.publish(1, basic::Publish { mandatory: true, ..to_queue("q") }, b"late").await;
         assert_eq!(client.message(1).await.body, b"late", "it is returned");
@@ -500,10 +500,10 @@ fn who_can_hear_it_is_told_that_a_queue_is_behind_and_when_it_has_caught_up() {
         told.select_confirms(1).await;
         told.publish(1, to_queue("q"), &[7; BACKLOG_MAX + 1]).await;
         let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = told.method(0).await else {
-            panic!("not told that it is blocked");
+            panic!("expected connection.blocked");
         };
         assert!(blocked.reason.as_str().contains("queue"), "{blocked:?}");
-        // The confirm is of channel 1, and what says that it may go on of channel 0: in either order.
+        // The confirm (channel 1) and `connection.unblocked` (channel 0) can arrive in either order.
         let mut rest = Vec::new();
         for _ in 0..2 {
             let Some(Frame::Method(channel, method)) = told.frame().await else { panic!("no method") };
@@ -537,7 +537,7 @@ fn publishers_wait_while_queues_hold_too_much_and_nothing_is_lost_by_it() {
         }
         publisher.publish(1, to_queue("q"), b"third").await;
         let AMQPClass::Connection(connection::AMQPMethod::Blocked(blocked)) = publisher.method(0).await else {
-            panic!("not told that it is blocked");
+            panic!("expected connection.blocked");
         };
         assert_eq!(blocked.reason.as_str(), "low on memory");
         let mut consumer = broker.client_with_channel().await;
@@ -562,7 +562,7 @@ fn heartbeats_are_sent_and_a_silent_client_is_cut_off_after_two_intervals() {
             assert_eq!(frame, Frame::Heartbeat(0));
             heartbeats += 1;
         }
-        // Every 5 s until 20 s have passed.
+        // The broker sends a heartbeat every 5 s and disconnects after 20 s.
         assert!((3..=4).contains(&heartbeats), "{heartbeats}");
     });
 }

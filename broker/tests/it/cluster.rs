@@ -1,4 +1,5 @@
-//! Three nodes on one thread, below AMQP: what a session submits to one comes out at the others, whoever dies.
+//! Tests of a three-node cluster on one thread, below the AMQP layer. Operations submitted on one node must take effect
+//! on the others, whichever node crashes.
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
@@ -17,12 +18,12 @@ use crate::memory::{MemoryDisk, MemoryPlatform, World};
 
 pub(super) const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-/// Three machines, and the processes that run on them.
+/// The network, disks and settings of three simulated machines.
 pub(super) struct Machines {
     world: World,
     pub(super) disks: BTreeMap<NodeId, MemoryDisk>,
     compaction: Compaction,
-    /// What `--memory` says.
+    /// The value of `--memory` for each node.
     pub(super) memory: u64,
 }
 
@@ -151,8 +152,8 @@ fn a_founder_does_not_go_on_as_the_only_one() {
         let peers = BTreeMap::from([(node, format!("{node}:25672"))]);
         let alone = Config::new(node, format!("{node}:5672"), peers);
         let platform = MemoryPlatform::new(node, machines.world.clone(), machines.disks[&node].clone());
-        let refused = node::join(platform.clone(), &alone).await.err().expect("others began the cluster, too");
-        assert!(refused.to_string().contains("that n1, n2, n3 began, not n1:"), "{refused}");
+        let refused = node::join(platform.clone(), &alone).await.err().expect("the founders differ");
+        assert!(refused.to_string().contains("founded by n1, n2, n3, not n1:"), "{refused}");
         platform.kill();
         machines.start(node).await;
     });
@@ -272,7 +273,7 @@ fn what_waits_in_a_queue_goes_to_disk_and_comes_back_on_every_node() {
             names.into_iter().filter(|name| name.starts_with("pages-")).count()
         };
         assert_eq!((on_disk(0).await > 0, on_disk(1).await > 0, on_disk(2).await), (true, true, 0));
-        // One that was away gets the pages from the leader, and one that starts anew finds its own.
+        // The node that was down gets the pages from the leader. The restarted node recovers its own pages.
         let late = machines.start(NODES[2]).await;
         late.sees(group).await;
         nodes[1].kill();
@@ -285,7 +286,7 @@ fn what_waits_in_a_queue_goes_to_disk_and_comes_back_on_every_node() {
             consumer.cluster.close_channel(consumer.id);
         }
         assert!(on_disk(2).await > 0);
-        // Nothing waits any more, and the files go.
+        // Once the queue is drained, its page files are deleted.
         let mut consumer = nodes[0].channel();
         consumer.attach(group).await;
         for (number, ..) in consumer.deliveries(100).await {
@@ -342,8 +343,8 @@ fn two_runs_with_the_same_chances_are_the_same() {
     assert_eq!(torment(77), torment(77));
 }
 
-/// Kills, stalls and restarts one node after another while messages are published; then drains the queue through
-/// every node that is asked. Returns everything that was observed.
+/// Kills, stalls and restarts random nodes while messages are published, then drains the queue through a random node.
+/// Returns the observations of every process.
 fn torment(seed: u64) -> Vec<Vec<Observation>> {
     let mut observed = Vec::new();
     simulate(async {
@@ -396,7 +397,7 @@ fn torment(seed: u64) -> Vec<Vec<Observation>> {
     observed
 }
 
-/// Replicas at the same index of the same group must have had the same state.
+/// Asserts that all replicas of a group had the same state hash at each log index.
 fn agree(processes: &[&Process]) {
     let mut states = BTreeMap::new();
     for process in processes {

@@ -1,4 +1,5 @@
-//! A node does not start with less data than it had, and it recovers from a session number that is too low.
+//! A node must refuse to start on a folder that has lost data, and must recover from an incarnation number that is too
+//! low.
 
 use std::time::Duration;
 
@@ -74,7 +75,7 @@ fn a_missing_emptied_or_older_file_is_refused_by_name_and_nothing_is_deleted() {
         let older = copy(&disk).await;
         let third = restart(&world, third, &disk, 1).await;
         restart(&world, third, &disk, 2).await.kill();
-        // The node needs no positions of its peers to start.
+        // The `peers` file, which holds the peers' log positions, is not required to start.
         disk.remove("peers").await.unwrap();
         let names = disk.list().await.unwrap();
         assert_eq!(names, ["incarnation", "manifest", "wal-0000000001", "wal-0000000002", "wal-0000000003"]);

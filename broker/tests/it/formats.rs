@@ -1,4 +1,4 @@
-//! What released versions stored opens, whole. `broker/README.md` says which version wrote which format.
+//! Data written by released versions must open without loss. `broker/README.md` lists which version wrote which format.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -42,7 +42,7 @@ fn opens_whole(format: &str) {
         load(&machines, format).await;
         let nodes = machines.start_all().await;
         let find = |name: &str| nodes[2].cluster.meta().queue(name).map(|queue| queue.group);
-        // Behind it is all that the folders hold.
+        // After the barrier, the node has applied all stored metadata.
         nodes[2].cluster.change_meta(MetaOperation::Barrier).await;
         let groups = [find("orders"), find("audit")].map(|group| group.expect("it is there"));
         let route = |exchange, key| -> BTreeSet<GroupId> {
@@ -80,16 +80,17 @@ fn opens_whole(format: &str) {
             }
             assert_eq!(bodies, expected);
         }
-        // It goes on as a cluster of today: with a name, and a log in today's format.
+        // The upgraded cluster uses the current log format and has been assigned a cluster id.
         assert!(nodes[0].cluster.meta().cluster().is_some());
         assert_eq!(nodes[0].platform.node(), NodeId(1));
     });
 }
 
-/// Snapshots that the last program of format 2 made. Those of logs as short as the above have none.
+/// Restores snapshots written by the last format 2 build. The fixture folders do not cover these, because their logs
+/// are too short to have snapshots.
 #[test]
 fn snapshots_of_format_2_are_read_whole() {
-    let meta = MetaState::restore(include_bytes!("../data/snapshots-2/meta")).expect("it was sound");
+    let meta = MetaState::restore(include_bytes!("../data/snapshots-2/meta")).expect("the fixture is valid");
     let names = |exchange, key| -> Vec<String> {
         meta.route(exchange, key, Arguments::new).expect("it is there").into_keys().map(str::to_owned).collect()
     };
@@ -97,13 +98,13 @@ fn snapshots_of_format_2_are_read_whole() {
         (names("events", ""), names("amq.direct", "k")),
         (vec!["audit".into(), "orders".into()], vec!["orders".into()])
     );
-    assert_eq!(names("amq.topic", "k"), Vec::<String>::new(), "what is predeclared since then is there");
+    assert_eq!(names("amq.topic", "k"), Vec::<String>::new(), "newer predeclared exchanges exist");
     assert!(meta.exchange("events").is_some_and(|exchange| exchange.spec.auto_delete));
     let orders = meta.queue("orders").expect("it is there");
     assert_eq!((orders.group, orders.spec.group_size(), orders.spec.is_replicated()), (GroupId(2), Some(3), true));
     assert_eq!((meta.members().collect::<Vec<_>>(), meta.cluster()), ([1, 3, 4].map(NodeId).to_vec(), Some(99)));
 
-    let mut queue = QueueState::restore(include_bytes!("../data/snapshots-2/queue")).expect("it was sound");
+    let mut queue = QueueState::restore(include_bytes!("../data/snapshots-2/queue")).expect("the fixture is valid");
     assert_eq!((queue.ready_count(), queue.unacked_count(), queue.consumer_count()), (2, 1, 1));
     let session = Session { node: NodeId(1), incarnation: 7 };
     let get = Operation::Get { channel: 3, acks: Acks::Automatic };

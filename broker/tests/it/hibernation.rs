@@ -24,7 +24,8 @@ async fn declare(process: &Process, queues: usize) -> Vec<GroupId> {
     groups
 }
 
-/// The Raft messages that the nodes send in five seconds. Each one passes the chaos point that could drop it.
+/// Returns the number of Raft messages sent in five seconds, counted at the `MessageLost` chaos point that each message
+/// passes.
 async fn raft_messages(nodes: &[Process]) -> u64 {
     let sent = || nodes.iter().map(|node| node.platform.times_asked(Chaos::MessageLost)).sum::<u64>();
     let before = sent();

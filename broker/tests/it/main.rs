@@ -1,4 +1,4 @@
-//! Warren's parts from the outside, through their public interfaces.
+//! Integration tests of Warren's public interfaces.
 
 mod amqp_protocol;
 mod cluster;

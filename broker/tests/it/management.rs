@@ -1,4 +1,4 @@
-//! The HTTP API of three nodes in memory: whichever is asked answers for all of them.
+//! Tests of the HTTP API on three in-memory nodes. Any node must answer for the whole cluster.
 
 mod commit_check;
 mod import;
@@ -33,7 +33,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Sends a request to a node; the answer's code and body.
+    /// Sends an HTTP request to a node and returns the response's status code and body.
     async fn send(&self, node: NodeId, request: &str, headers: &str, body: &str) -> (u16, String) {
         let mut stream = self.machine.connect_when_bound(&format!("{node}:http")).await;
         let length = body.len();
@@ -84,7 +84,7 @@ fn with_configured_cluster<F: Future<Output = ()>>(configure: fn(&mut Config), t
             });
         }
         let cluster = Cluster { machine: MemoryPlatform::new(NodeId(0), world, MemoryDisk::default()), nodes };
-        // Clients are taken once the node knows its cluster; the API says when.
+        // Wait until the node has caught up with its cluster and accepts clients.
         while cluster.send(NodeId(1), "GET /health/ready", "", "").await.0 != 200 {
             cluster.machine.sleep(Duration::from_millis(50)).await;
         }
@@ -179,7 +179,7 @@ fn what_monitors_draw_counts_what_clients_do() {
             assert_eq!(count(name), Some(expected), "{name}");
         }
 
-        // It lives on n3, which alone can tell n2.
+        // The transient queue is hosted on n3, so n2 must fetch its statistics from n3.
         let queue = cluster.get(2, "queues/%2F/brief").await;
         assert_eq!((&queue["message_bytes_ready"], &queue["message_bytes"]), (&json!(10), &json!(10)));
         let stats = &queue["message_stats"];
@@ -290,7 +290,7 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
         let (code, answer) = cluster.ask(1, "POST /api/definitions", &definitions).await;
         assert_eq!((code, answer), (204, Json::Null));
         let again = cluster.get(2, "definitions").await;
-        for (part, defined) in definitions.as_object().expect("it is one") {
+        for (part, defined) in definitions.as_object().expect("a JSON object") {
             if !["rabbit_version", "global_parameters"].contains(&part.as_str()) {
                 assert_eq!(again[part], *defined, "{part}");
             }
@@ -307,7 +307,7 @@ fn definitions_make_the_topology_again_and_what_would_be_lost_is_refused_by_name
             code == 400 && answer["reason"].as_str().is_some_and(|why| why.contains("max-connections")),
             "{answer}"
         );
-        // What is there already stays as it is, and does not keep the rest out.
+        // Existing objects stay unchanged and do not prevent the import of the other entries.
         let other = json!({
             "parameters": [{"component": "vhost-limits", "name": "limits", "vhost": "/", "value": []}],
             "exchanges": [{"name": "e", "vhost": "shop", "type": "fanout"}],
@@ -368,7 +368,7 @@ fn users_do_what_they_may_over_amqp_and_http() {
             let stream = cluster.machine.connect_when_bound("n3:5672").await;
             RawClient::knock(stream, 0, &[], ["app", "secret"]).await
         };
-        // Nothing is permitted yet, in no virtual host.
+        // The user has no permissions in any virtual host yet.
         assert_eq!(knock().await.connection_error().await.0, 530);
         let permission = json!({"configure": "^app", "write": "^app", "read": "^app"});
         assert_eq!(cluster.ask(1, "PUT /api/permissions/%2F/app", &permission).await.0, 201);
@@ -398,10 +398,10 @@ fn users_do_what_they_may_over_amqp_and_http() {
             (401, r#"{"error":"not_authorised","reason":"Not administrator user"}"#.to_owned())
         );
         assert_eq!(cluster.ask(3, "DELETE /api/users/app", &Json::Null).await.0, 204);
-        assert_eq!(client.connection_error().await.0, 320, "its clients go with it");
+        assert_eq!(client.connection_error().await.0, 320, "deleting a user closes its connections");
         assert_eq!(send("GET /api/queues").await.0, 401);
 
-        // Who is in the nodes' settings keeps its rights when its password is changed here.
+        // A user from the node's configuration keeps its permissions when its password is changed through the API.
         assert_eq!(
             cluster.ask(1, "PUT /api/users/guest", &json!({"password": "guest", "tags": "administrator"})).await.0,
             204
@@ -434,7 +434,7 @@ fn policies_reach_queues_that_are_there_and_those_to_come() {
         for _ in 0..3 {
             publish("new").await;
         }
-        assert_eq!(length("new").await, 2, "from its first moment on");
+        assert_eq!(length("new").await, 2, "the policy applies from creation");
         cluster.machine.sleep(Duration::from_secs(1)).await;
         for queue in ["there", "brief"] {
             assert_eq!(length(queue).await, 2, "{queue}");

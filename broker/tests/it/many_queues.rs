@@ -1,4 +1,4 @@
-//! Queues that are small, each of them, and too much for the nodes' memory together.
+//! Tests with many small queues that together exceed a node's memory limit.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const MESSAGES: u8 = 12;
 const BODY_BYTES: usize = 4 << 10;
 const MEMORY: u64 = 2 << 20;
 
-/// No queue has enough for a snapshot of its own.
+/// Returns machines whose compaction threshold is too high for any single queue to reach.
 fn machines() -> Machines {
     let mut machines = Machines::new(Compaction { bytes: 64 << 10, ..Compaction::default() });
     machines.memory = MEMORY;
@@ -82,7 +82,7 @@ fn their_logs_are_cut_and_a_node_that_was_away_gets_snapshots() {
         let nodes = machines.start_all().await;
         let (groups, mut publisher) = (declare(&nodes[0]).await, nodes[0].channel());
         nodes[2].kill();
-        // The messages themselves never fill the memory.
+        // Purge each queue after filling it, so that only the logs, not the queued messages, fill the memory.
         let (&kept, purged) = groups.split_first().expect("there are some");
         fill(&mut publisher, kept).await;
         for &group in purged {
@@ -96,7 +96,7 @@ fn their_logs_are_cut_and_a_node_that_was_away_gets_snapshots() {
         back.platform.sleep(Duration::from_secs(5)).await;
         let observed = back.platform.observed.borrow();
         let installed = observed.iter().filter(|seen| matches!(seen, Observation::SnapshotInstalled { .. })).count();
-        // The others have their whole log still.
+        // Queues that needed no snapshot still have their full log in memory.
         let whole = (QUEUES.saturating_sub(installed) * usize::from(MESSAGES) * BODY_BYTES) as u64;
         assert!(whole <= MEMORY / 2, "{installed} snapshots");
     });

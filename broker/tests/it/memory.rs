@@ -1,7 +1,7 @@
-//! A world in memory for one thread: streams are pipes, disks are maps, time is tokio's paused clock.
+//! A single-threaded in-memory platform: streams are pipes, disks are maps, and time is tokio's paused clock.
 //!
-//! Models: refused connections, a killed process (its tasks stop at once, its streams break, its disk keeps all that
-//! was written), a disk that does not answer. Does not model: latency, loss, partitions, power loss, disks that fail.
+//! Models: refused connections, a stalled disk, and a killed process (its tasks stop immediately, its streams break,
+//! and its disk keeps all writes). Does not model: latency, packet loss, partitions, power loss, disk errors.
 
 use std::{
     cell::{Cell, RefCell},
@@ -22,13 +22,13 @@ use warren::platform::{Chaos, Disk, File, Listener, NodeId, Observation, OpenMod
 
 const PIPE_BYTES: usize = 64 * 1024;
 
-/// What the nodes share: who listens where.
+/// The in-memory network that the nodes share: a map of addresses to listeners.
 #[derive(Clone, Default)]
 pub(crate) struct World {
     ports: Rc<RefCell<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
-    /// Wakes those who wait for somebody to listen.
+    /// Notified whenever a listener is bound.
     bound: Rc<Notify>,
-    /// Queues move to disk whatever they hold.
+    /// Forces queues to page out their messages, however few there are.
     pub(crate) paging: Rc<Cell<bool>>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct MemoryPlatform {
     random: Rc<Cell<u64>>,
     tasks: Rc<RefCell<Vec<AbortHandle>>>,
     pub(crate) observed: Rc<RefCell<Vec<Observation>>>,
-    /// Bytes of messages in memory, as the node said last.
+    /// The bytes of messages in memory, as last reported by the node.
     pub(crate) held: Rc<Cell<u64>>,
     /// The highest value that `held` has had.
     pub(crate) held_max: Rc<Cell<u64>>,
@@ -51,7 +51,7 @@ pub(crate) struct MemoryPlatform {
 
 impl MemoryPlatform {
     /// Starts a process of `node` over `disk`.
-    #[expect(clippy::disallowed_methods, reason = "this is the clock that Platform::now stands for")]
+    #[expect(clippy::disallowed_methods, reason = "implements Platform::now")]
     pub(crate) fn new(node: NodeId, world: World, disk: MemoryDisk) -> Self {
         let random = Rc::new(Cell::new(node.0));
         let (tasks, observed, held, held_max, asked) = Default::default();
@@ -63,7 +63,7 @@ impl MemoryPlatform {
         self.asked.borrow().get(&point).copied().unwrap_or(0)
     }
 
-    /// Connects to `address` as soon as somebody listens there.
+    /// Waits until a listener is bound to `address`, then connects.
     pub(crate) async fn connect_when_bound(&self, address: &str) -> DuplexStream {
         loop {
             let bound = self.world.bound.notified();
@@ -114,7 +114,7 @@ impl Platform for MemoryPlatform {
         if accepted { Ok(near) } else { Err(io::ErrorKind::ConnectionRefused.into()) }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is the clock that Platform::now stands for")]
+    #[expect(clippy::disallowed_methods, reason = "implements Platform::now")]
     fn now(&self) -> Duration {
         Instant::now() - self.origin
     }
@@ -123,7 +123,7 @@ impl Platform for MemoryPlatform {
         self.now()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is what Platform::sleep stands for")]
+    #[expect(clippy::disallowed_methods, reason = "implements Platform::sleep")]
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + 'static {
         tokio::time::sleep(duration)
     }
@@ -136,7 +136,7 @@ impl Platform for MemoryPlatform {
         mixed ^ (mixed >> 31)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "this is what Platform::spawn stands for")]
+    #[expect(clippy::disallowed_methods, reason = "implements Platform::spawn")]
     fn spawn(&self, _name: &'static str, task: impl Future<Output = ()> + 'static) -> AbortHandle {
         let handle = tokio::task::spawn_local(task).abort_handle();
         self.tasks.borrow_mut().push(handle.clone());
@@ -183,7 +183,7 @@ pub(crate) struct MemoryDisk {
     free: Rc<Cell<Option<u64>>>,
 }
 
-/// Whether syncs wait, and how they learn that they need not any more.
+/// A flag that stalls fsyncs, and a notification that wakes them when the stall ends.
 #[derive(Default)]
 struct Stall {
     on: Cell<bool>,
@@ -200,12 +200,12 @@ impl MemoryDisk {
         self.free.set(Some(bytes));
     }
 
-    /// From now on no sync ends.
+    /// Blocks all fsyncs until [`Self::resume`] is called.
     pub(crate) fn stall(&self) {
         self.stall.on.set(true);
     }
 
-    /// Syncs end again, also those that wait.
+    /// Ends the stall and wakes the blocked fsyncs.
     pub(crate) fn resume(&self) {
         self.stall.on.set(false);
         self.stall.over.notify_waiters();
@@ -274,7 +274,7 @@ impl File for MemoryFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        // A sync takes its time, during which the node must go on.
+        // Yield, so that the node's other tasks run during the fsync as they would on a real disk.
         tokio::task::yield_now().await;
         while self.stall.on.get() {
             self.stall.over.notified().await;

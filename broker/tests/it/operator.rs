@@ -1,5 +1,5 @@
-//! An operator and four nodes in memory: what it asks for comes about wherever it asks, and what it babbles harms
-//! nobody.
+//! Tests of operator requests on four in-memory nodes. A request must work through any node, and malformed input must
+//! not affect the node.
 
 use std::{collections::BTreeMap, future::Future, time::Duration};
 
@@ -20,11 +20,11 @@ use super::memory::{MemoryDisk, MemoryPlatform, World};
 const NODES: [NodeId; 4] = [NodeId(1), NodeId(2), NodeId(3), NodeId(4)];
 const N1: NodeId = NodeId(1);
 const N4: NodeId = NodeId(4);
-/// No founder.
+/// A node that is not a founder and joins later.
 const N5: NodeId = NodeId(5);
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// Four machines with a node each, one for a fifth, and one that only asks.
+/// The machines of four founders, a spare fifth node, and the operator.
 struct Machines {
     world: World,
     disks: BTreeMap<NodeId, MemoryDisk>,
@@ -44,7 +44,7 @@ impl Machines {
     }
 
     async fn start(&self, node: NodeId) -> (MemoryPlatform, Cluster<MemoryPlatform>) {
-        // One that is no founder knows where it is itself, and where those are.
+        // A joining node is configured with its own address and the founders' addresses.
         let peers = NODES.into_iter().chain([node]).map(|node| (node, address(node))).collect();
         let mut config = Config::new(node, format!("{node}:5672"), peers);
         config.founders = NODES.to_vec();
@@ -58,7 +58,7 @@ impl Machines {
         (platform, cluster)
     }
 
-    /// Asks `node`, and whoever it says.
+    /// Sends `request` to `node` and follows redirects.
     async fn ask(&self, node: NodeId, request: Request) -> Result<Change, AskError> {
         match ask(&self.operator, &[address(node)], &request, WITHIN).await? {
             Reply::Done(change) => Ok(change),
@@ -76,10 +76,10 @@ impl Machines {
     }
 }
 
-/// Marks the groups of queues that live on one node.
+/// The bit that marks the group id of a transient queue.
 const TRANSIENT: u64 = 1 << 63;
 
-/// A queue of three voters, n1 among them, on a running cluster.
+/// Runs `test` on a cluster that has one queue with three voters, including n1.
 async fn with_a_queue<F: Future<Output = ()>>(test: impl FnOnce(Machines, Vec<MemoryPlatform>) -> F) {
     LocalSet::new()
         .run_until(async {
@@ -123,22 +123,22 @@ fn shrink(node: NodeId) -> Request {
 #[tokio::test(start_paused = true)]
 async fn a_drained_node_leads_nothing_until_it_is_taken_back() {
     with_a_queue(async |machines, _platforms| {
-        let leader = machines.members(N4).await.leader.expect("it is led");
+        let leader = machines.members(N4).await.leader.expect("the queue has a leader");
         let other = if leader == N1 { NodeId(2) } else { N1 };
         let drain = |node, drained| machines.ask(N4, Request::Drain { node, drained });
         assert_eq!(drain(leader, true).await, Ok(Change::Drained { node: leader, drained: true }));
         assert_ne!(machines.members(leader).await.leader, Some(leader));
-        // Who takes it over all the same hands it on.
+        // A drained node that is made leader transfers leadership away again.
         let back = machines.ask(N4, Request::TransferLeader { queue: orders(), to: leader }).await;
         assert!(matches!(back, Ok(Change::Leader { to, .. }) if to == leader), "{back:?}");
         machines.operator.sleep(Duration::from_secs(3)).await;
         assert_ne!(machines.members(N4).await.leader, Some(leader));
 
-        // Two of them do not pass it to each other for ever.
-        let second = machines.members(N4).await.leader.expect("it is led");
+        // Two drained nodes must not pass leadership back and forth.
+        let second = machines.members(N4).await.leader.expect("the queue has a leader");
         drain(second, true).await.expect("others serve");
         machines.operator.sleep(Duration::from_secs(5)).await;
-        let third = machines.members(N4).await.leader.expect("it is led");
+        let third = machines.members(N4).await.leader.expect("the queue has a leader");
         assert!(third != leader && third != second, "{third} leads");
         drain(second, false).await.expect("it is a member");
 
@@ -160,7 +160,7 @@ async fn a_drained_node_leads_nothing_until_it_is_taken_back() {
 #[tokio::test(start_paused = true)]
 async fn any_node_takes_a_request_and_the_leader_carries_it_out() {
     with_a_queue(async |machines, _platforms| {
-        let leader = machines.members(N4).await.leader.expect("it is led");
+        let leader = machines.members(N4).await.leader.expect("the queue has a leader");
         let other = [N1, NodeId(2), NodeId(3)].into_iter().find(|node| *node != leader).expect("three vote");
         let moved = machines.ask(N4, Request::TransferLeader { queue: orders(), to: other }).await;
         assert_eq!(moved, Ok(Change::Leader { from: Some(leader), to: other }));
@@ -234,7 +234,7 @@ async fn bytes_that_mean_nothing_end_their_stream_and_nothing_else() {
         let crc = |payload: &[u8]| crc32c::crc32c(payload).to_le_bytes();
         let framed = |payload: &[u8]| [&(payload.len() as u32).to_le_bytes(), &crc(payload)[..], payload].concat();
         let operator = |payload: &[u8]| {
-            // Variant 7 of a frame: an operator's words, after the version.
+            // Frame variant 7 is an operator request: the protocol version, then the payload.
             framed(&[&[7, 3][..], &[payload.len() as u8], payload].concat())
         };
         for bytes in [
@@ -250,10 +250,10 @@ async fn bytes_that_mean_nothing_end_their_stream_and_nothing_else() {
             stream.write_all(&bytes).await.expect("n1 reads");
             stream.shutdown().await.expect("half of it can be closed");
             let mut answer = Vec::new();
-            // Whether it ends with an answer or an error is all the same.
+            // The stream may end with either a reply or an error.
             stream.read_to_end(&mut answer).await.ok();
         }
-        machines.ask(N1, grow(N4)).await.expect("n1 is as it was");
+        machines.ask(N1, grow(N4)).await.expect("n1 still works");
     })
     .await;
 }
@@ -266,13 +266,13 @@ async fn a_node_joins_every_group_and_another_leaves_every_group_and_ends() {
         let joined = machines.ask(N1, Request::AddMember { node: N5, address: address(N5) }).await;
         assert_eq!(joined, Ok(Change::Cluster { before: Some(NODES.to_vec()), after: four_and_it.clone() }));
         assert_eq!(cluster.nodes(), four_and_it);
-        // Its own replica follows once its leader has vouched for its new disk.
+        // The new node's replica starts following once the leader has ended the probation of its new disk.
         while machines.members(N5).await.members.learners != [N4, N5] {
             cluster.platform().sleep(Duration::from_millis(50)).await;
         }
         assert_eq!(machines.members(N5).await.members.voters, [N1, NodeId(2), NodeId(3)]);
 
-        // A queue that lives on one node has no members to be taken out of.
+        // A transient queue has no Raft membership, so it must not block the node's removal.
         let (name, group) = ("brief".to_owned(), GroupId(TRANSIENT | 5 << 48 | 1 << 32 | 1));
         assert!(group.is_transient());
         let declare = MetaOperation::DeclareTransient { name, spec: QueueSpec::default(), group, connection: None };

@@ -1,4 +1,4 @@
-//! The queue against a naive model of it, and replicas of it against each other.
+//! Compares the queue with a naive reference model, and queue replicas with each other.
 
 mod naive;
 
@@ -74,7 +74,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-/// A command that some node sends: where it begins, relative to what was applied, may be wrong in either direction.
+/// A generated command. `offset` shifts its first sequence number to produce a duplicate or a gap.
 #[derive(Clone, Debug)]
 struct Sent {
     node: u64,
@@ -82,7 +82,7 @@ struct Sent {
     outdated: bool,
     offset: i64,
     operations: Vec<Operation>,
-    /// A third replica takes a snapshot of the first one here.
+    /// Whether the third replica is restored from a snapshot of the first before this command.
     snapshot: bool,
 }
 
@@ -102,7 +102,7 @@ fn sent() -> impl Strategy<Value = Sent> {
     )
 }
 
-/// The commands as they come out of the log.
+/// Assigns sessions and sequence numbers to the generated commands.
 fn commands(sent: &[Sent]) -> Vec<Command> {
     let mut nodes: BTreeMap<u64, (u64, u64)> = (1..=NODES).map(|node| (node, (1, 0))).collect();
     let mut commands = Vec::new();
@@ -253,7 +253,7 @@ proptest! {
     }
 }
 
-/// A queue of `count` messages of `bytes` bytes, nearly all in pages; and how large each page was.
+/// Builds a mostly paged-out queue of `count` messages of `bytes` bytes each. Returns it with the size of each page.
 fn long_queue(count: u64, bytes: usize, pages: &Pages<MemoryDisk>) -> (QueueState, Vec<usize>) {
     let (mut state, mut sizes, message) = (QueueState::default(), Vec::new(), message(&vec![7; bytes]));
     for first in 1..=count {
@@ -261,7 +261,7 @@ fn long_queue(count: u64, bytes: usize, pages: &Pages<MemoryDisk>) -> (QueueStat
         state.apply(&Command { session: session(1, 1), first, operations });
         state.page_out_last(1 << 20, PAGE_BYTES as u64, &mut |contents, index| {
             sizes.push(contents.len());
-            // Nothing is read back here.
+            // Discard the contents, because these tests never read the pages.
             pages.put(Bytes::new(), index)
         });
     }
@@ -316,7 +316,7 @@ fn empty_pages() -> Pages<MemoryDisk> {
     }
 }
 
-/// Puts the message into a delivery that only says where it is.
+/// Loads the message of a paged-out delivery from its page.
 fn read_back(pages: &Pages<MemoryDisk>, effect: &mut Effect) {
     let (Effect::Deliver { delivery, .. }
     | Effect::Outcome { outcome: Outcome::Got { delivery: Some(delivery), .. }, .. }) = effect
@@ -328,7 +328,7 @@ fn read_back(pages: &Pages<MemoryDisk>, effect: &mut Effect) {
     }
 }
 
-/// One session that talks to a queue.
+/// A queue driven by a single session.
 struct Bench {
     state: QueueState,
     session: Session,
@@ -348,7 +348,7 @@ impl Bench {
         self.state.apply(&Command { session: self.session, first, operations })
     }
 
-    /// Runs the operations; tells who got which message, and whether as a redelivery.
+    /// Applies the operations and returns the consumer, message number and redelivered flag of each delivery.
     fn delivered(&mut self, operations: Vec<Operation>) -> Vec<(u64, u64, bool)> {
         let effects = self.run(operations);
         let deliveries = effects.iter().filter_map(|effect| match effect {
@@ -374,7 +374,7 @@ fn settle(channel: u64, numbers: &[u64], settle: Settle) -> Operation {
 
 #[test]
 fn states_that_differ_in_one_thing_only_have_different_hashes() {
-    // `idle` changes nothing but how far the session is, so all histories end at the same operation.
+    // `idle` only advances the sequence number. It pads all histories to the same length.
     let idle = || Operation::Count { channel: 1 };
     let get = |channel| Operation::Get { channel, acks: Acks::Manual };
     let automatic = || Operation::Attach { channel: 1, consumer: 1, prefetch: None, acks: Acks::Automatic };

@@ -1,9 +1,9 @@
-//! What the log owes its node after a power loss: everything that was synced, nothing that was never written, and of
-//! what was written since, a prefix of whole batches.
+//! Tests of log recovery after a power loss. Recovery must return all fsynced data, followed by a prefix of the later
+//! batches, and nothing that was never written.
 //!
-//! A flipped byte in synced data is refused wherever a later write vouches for that data, or a later segment exists.
-//! In the last frames of the log, which nothing vouches for yet, it looks like a torn tail and is cut; see
-//! `damage_that_nothing_vouches_for_is_cut_like_a_torn_tail`.
+//! A corrupt byte in fsynced data is an error if a later frame records that the data was fsynced, or if a later segment
+//! exists. In the last frames of the log, corruption is indistinguishable from a torn write and is truncated; see
+//! `corruption_in_the_last_frame_is_truncated_like_a_torn_write`.
 
 mod pages;
 mod room;
@@ -31,11 +31,11 @@ use warren::{
 
 type Groups = BTreeMap<GroupId, RecoveredGroup>;
 
-/// Some five frames to a segment.
+/// A configuration whose segments hold about five frames.
 const SMALL: WalConfig = WalConfig { segment_bytes: 5 * BLOCK as u64 };
 const LARGE: WalConfig = WalConfig { segment_bytes: 1 << 20 };
 
-/// The test disk never waits, so neither does anything on it.
+/// Polls `future` once and returns its output. Operations on the test disk complete immediately.
 fn now<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
@@ -62,7 +62,7 @@ fn snapshot(group: u64, index: u64, term: u64, data: &[u8]) -> Record {
     Record::Snapshot(GroupId(group), Snapshot { index: LogIndex(index), term: Term(term), members, data })
 }
 
-/// What `record` means, as plainly as it can be said.
+/// Applies `record` to a reference model of the recovered state.
 fn apply(groups: &mut Groups, record: &Record) {
     let empty = || RecoveredGroup { hard_state: HardState::default(), snapshot: None, entries: Vec::new() };
     match record {
@@ -88,7 +88,7 @@ fn apply(groups: &mut Groups, record: &Record) {
     }
 }
 
-/// A record that a Raft node could write in the state `groups`.
+/// Generates a random record that a Raft node could write in the state `groups`.
 fn draw(groups: &Groups, chance: &mut Xoshiro256PlusPlus) -> Record {
     let group = GroupId(chance.random_range(1..4));
     let known = groups.get(&group);
@@ -99,7 +99,7 @@ fn draw(groups: &Groups, chance: &mut Xoshiro256PlusPlus) -> Record {
         0..10 => {
             let first = if chance.random_bool(0.2) { chance.random_range(base.0 + 1..=last.0 + 1) } else { last.0 + 1 };
             let term = last.1 + chance.random_range(0..2);
-            // Some take several blocks, so that not all segments are of one length.
+            // Some entries span several blocks, so that segments differ in length.
             let bytes_max = if chance.random_bool(0.1) { 3 * BLOCK } else { 90 };
             let data = vec![chance.random(); chance.random_range(0..bytes_max)];
             let count = chance.random_range(1..4);
@@ -115,7 +115,7 @@ fn draw(groups: &Groups, chance: &mut Xoshiro256PlusPlus) -> Record {
             None => snapshot(group.0, base.0, base.1, b"taken again"),
         },
         16 => snapshot(group.0, last.0 + chance.random_range(1..5), last.1 + 1, b"from the leader"),
-        // Conflicts with the log, or is outdated.
+        // A snapshot that conflicts with the log or is outdated.
         17 => snapshot(group.0, chance.random_range(1..=last.0 + 1), last.1 + 1, b"from a newer leader"),
         18 if chance.random_bool(0.3) => Record::Forget(group),
         _ => Record::HardState(
@@ -125,15 +125,15 @@ fn draw(groups: &Groups, chance: &mut Xoshiro256PlusPlus) -> Record {
     }
 }
 
-/// The log and all that it may have to answer for.
+/// A log on a test disk, with all states that recovery is allowed to return.
 struct Bench {
     disk: TornDisk,
-    /// Only the files of large segments grow ahead of what is written.
+    /// Small or large segments. Only large segments exercise file preallocation.
     config: WalConfig,
     chance: Xoshiro256PlusPlus,
-    /// The state after each batch since the last recovery; the first is what that one found.
+    /// The state found by the last recovery, followed by the state after each later batch.
     states: Vec<Groups>,
-    /// How many of these batches are synced.
+    /// The number of batches fsynced since the last recovery.
     synced: usize,
 }
 
@@ -144,7 +144,7 @@ impl Bench {
         Self { disk: TornDisk::default(), config, chance, states: vec![Groups::new()], synced: 0 }
     }
 
-    /// Opens the log, through several power losses during recovery if chance has it, and checks what it found.
+    /// Opens the log, with random power losses during recovery, and checks the recovered state.
     fn recover(&mut self) -> Wal<TornDisk> {
         while self.chance.random_bool(0.5) {
             self.disk.cut_power_after(self.chance.random_range(0..12));
@@ -165,7 +165,7 @@ impl Bench {
         wal
     }
 
-    /// Writes and syncs until the power goes.
+    /// Writes and fsyncs random batches until the power fails after `steps` disk operations.
     fn live(&mut self, mut wal: Wal<TornDisk>, steps: u64) {
         self.disk.cut_power_after(steps);
         loop {
@@ -182,7 +182,7 @@ impl Bench {
                 batch.push(draw(&after, &mut self.chance));
             }
             batch.iter().for_each(|record| apply(&mut state, record));
-            // It may survive whether or not the write is reported as failed.
+            // The batch may survive even if the write returns an error.
             self.states.push(state);
             let at_once = self.chance.random_bool(0.2);
             let written = if at_once { now(wal.write_and_sync(&batch)) } else { now(wal.write(&batch)) };
@@ -226,14 +226,14 @@ proptest! {
         let wal = bench.recover();
         bench.live(wal, steps);
         bench.disk.cut_power_after(u64::MAX);
-        // The process is gone, the machine is not: nothing is lost yet, but it may be after the next power loss.
+        // Only the process crashed, so unsynced data is still in the page cache. A later power loss could lose it.
         let found = open(&bench.disk, bench.config).expect("nothing is damaged").1;
         bench.disk.power_loss(&mut bench.chance);
         prop_assert_eq!(open(&bench.disk, bench.config).expect("nothing is damaged").1, found);
     }
 }
 
-/// Three synced entries and a fourth write that vouches for them.
+/// Returns a disk with three individually fsynced entries, and the name of their segment.
 fn three_synced_entries() -> (TornDisk, String) {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, LARGE).unwrap();
@@ -244,7 +244,7 @@ fn three_synced_entries() -> (TornDisk, String) {
     (disk, "wal-0000000001".to_owned())
 }
 
-/// Where each frame of a segment begins and ends: between them are zeros that nobody reads.
+/// Returns the byte range of each frame in a segment, excluding the zero padding between frames.
 fn frames(content: &[u8]) -> Vec<std::ops::Range<usize>> {
     let begins = (0..content.len()).step_by(BLOCK).filter(|begin| content[*begin..].starts_with(b"WRN2"));
     let length = |begin: usize| u32::from_le_bytes(content[begin + 4..][..4].try_into().unwrap()) as usize;
@@ -261,13 +261,13 @@ fn a_flipped_byte_in_vouched_data_is_refused() {
     let content = disk.content(&file);
     let frames = frames(&content);
     assert_eq!(frames.len(), 4, "the segment's first one, and three entries");
-    // The last frame vouches for all before it.
+    // The last frame records that all earlier frames were fsynced.
     for at in frames[..3].iter().cloned().flatten() {
         let mut flipped = content.clone();
         flipped[at] ^= 0x10;
         let copy = disk.copy();
         copy.damage(&file, flipped);
-        let error = open(&copy, LARGE).err().unwrap_or_else(|| panic!("byte {at} was flipped and believed"));
+        let error = open(&copy, LARGE).err().unwrap_or_else(|| panic!("byte {at} was flipped without being detected"));
         assert!(matches!(error, StorageError::Corrupt { .. }), "byte {at}: {error}");
     }
 }
@@ -283,7 +283,10 @@ fn a_flipped_byte_in_an_earlier_segment_is_refused() {
         flipped[at] ^= 1;
         let copy = disk.copy();
         copy.damage(&file, flipped);
-        assert!(matches!(open(&copy, LARGE), Err(StorageError::Corrupt { .. })), "byte {at} was flipped and believed");
+        assert!(
+            matches!(open(&copy, LARGE), Err(StorageError::Corrupt { .. })),
+            "byte {at} was flipped without being detected"
+        );
     }
     let whole_frames_missing = [Vec::new(), content[..40].to_vec()];
     for cut in whole_frames_missing {
@@ -325,7 +328,7 @@ fn a_power_loss_during_a_rename_may_leave_both_names_and_nothing_is_lost_by_it()
         now(wal.sync()).unwrap();
         let last = now(disk.list()).unwrap().pop().expect("there is a log");
         disk.link(&last, &format!("{last}.new"));
-        // Power goes at each step of the recovery, until it gets through.
+        // Cut the power at each step of recovery in turn, until recovery completes.
         for steps in 0..20 {
             disk.cut_power_after(steps);
             drop(open(&disk, LARGE));
@@ -355,7 +358,7 @@ fn a_sound_write_behind_a_hole_is_neither_recovered_nor_taken_for_damage() {
     now(wal.write(&[append(4)])).unwrap();
     let last_frame = || frames(&disk.content(second)).pop().expect("each segment begins with one");
     let from = last_frame().end.next_multiple_of(SECTOR);
-    // Long enough to begin in a sector of its own.
+    // This batch is long enough to start in a separate sector.
     now(wal.write(&[append(5), append(6)])).unwrap();
     now(wal.write(&[append(7)])).unwrap();
     drop(wal);
@@ -378,7 +381,8 @@ fn a_sync_that_failed_leaves_nothing_that_is_believed_and_not_durable() {
     assert!(matches!(now(wal.sync()), Err(StorageError::Io { .. })));
     assert!(matches!(now(wal.write(&[append(5)])), Err(StorageError::Failed)));
     disk.fail_syncs(false);
-    // The page cache still shows entry 4, as clean. Recovery may believe it only if it makes it durable.
+    // After the failed fsync, the page cache still holds entry 4, marked clean. Recovery may return it only after
+    // making it durable.
     let found = open(&disk, LARGE).unwrap().1;
     disk.power_loss(&mut Xoshiro256PlusPlus::seed_from_u64(1));
     assert_eq!(open(&disk, LARGE).unwrap().1, found);
@@ -461,14 +465,14 @@ fn a_new_segment_takes_the_file_of_one_that_nobody_needs_and_nothing_of_what_was
     let (mut wal, _) = open(&disk, SMALL).unwrap();
     let mut reused = 0;
     for index in 1..200 {
-        // Of different lengths, so that the file may have been longer.
+        // Vary the entry size, so that a recycled file can be longer than its new contents.
         let data = vec![7; index as usize % 5 * BLOCK];
         let append = Record::Append(GroupId(2), vec![entry(index, 1, &data)]);
         now(wal.write(&[append, snapshot(2, index, 1, b"state")])).unwrap();
         now(wal.sync()).unwrap();
         let last = now(disk.list()).unwrap().pop().expect("there is a log");
         let content = disk.content(&last);
-        // Each frame says at this place which segment it is of.
+        // Each frame stores its segment number at byte offset 16.
         let of = |begin: usize| u64::from_le_bytes(content[begin + 16..][..8].try_into().unwrap());
         let segments: Vec<u64> = frames(&content).into_iter().map(|frame| of(frame.start)).collect();
         reused += u64::from(segments.iter().any(|segment| *segment != segments[0]));
@@ -492,7 +496,7 @@ fn a_file_grows_by_many_small_batches_at_a_time_and_never_beyond_its_segment() {
         lengths.insert(disk.content("wal-0000000001").len());
     }
     assert!((2..10).contains(&lengths.len()), "{lengths:?}");
-    // What a large batch takes is enough for itself.
+    // A large batch extends the file only by its own size, without preallocation.
     let before = frames(&disk.content("wal-0000000001")).len();
     let large = vec![7; 300_000];
     now(wal.write(&[Record::Append(GroupId(2), vec![entry(101, 1, &large)])])).unwrap();
@@ -539,7 +543,7 @@ fn no_incarnation_is_given_twice_whatever_power_losses_fall_between() {
         }
         disk.power_loss(&mut chance);
     }
-    assert!(last > 20, "the rounds did get somewhere");
+    assert!(last > 20, "too few starts succeeded");
 }
 
 #[test]
@@ -566,7 +570,7 @@ fn a_folder_is_one_nodes_and_no_other_may_speak_with_its_votes() {
     assert_eq!(
         now(next_incarnation(&disk, NodeId(1), Duration::ZERO)).unwrap(),
         2,
-        "nor is anything lost by the attempt"
+        "the refused start changes nothing"
     );
 }
 

@@ -8,13 +8,13 @@ use crate::Refusal;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ExchangeKind {
-    /// To what is bound with exactly the message's routing key.
+    /// Routes to bindings whose key equals the message's routing key.
     Direct,
-    /// To everything that is bound.
+    /// Routes to all bindings.
     Fanout,
-    /// To what is bound with a pattern that the routing key matches.
+    /// Routes to bindings whose pattern matches the routing key.
     Topic,
-    /// To what is bound with arguments that the message's headers match.
+    /// Routes to bindings whose arguments match the message's headers.
     Headers,
 }
 
@@ -30,8 +30,10 @@ impl ExchangeKind {
         }
     }
 
+    /// Parses the name of an exchange type.
+    ///
     /// # Errors
-    /// 503 for a type that does not exist here, saying which do.
+    /// Returns 503 for an unknown type.
     pub fn from_name(name: &str) -> Result<Self, Refusal> {
         let known = Self::ALL.into_iter().find(|kind| kind.name() == name);
         known.ok_or_else(|| Refusal::command_invalid(format!("unknown exchange type '{name}'")))

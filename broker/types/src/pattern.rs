@@ -2,10 +2,11 @@
 
 use fancy_regex::Regex;
 
-/// Matching with the result directly can take exponential time, up to the default limit of `fancy-regex`.
+/// Compiles a PCRE-style pattern. Matching directly with the result can take exponential time, up to the default limit
+/// of `fancy-regex`.
 ///
 /// # Errors
-/// If it is no regular expression.
+/// Fails if `pattern` is not a valid regular expression.
 pub fn compile_pattern(pattern: &str) -> Result<Regex, String> {
     Regex::new(pattern).or_else(|_| Regex::new(&rewritten(pattern))).map_err(|error| error.to_string())
 }
@@ -15,7 +16,7 @@ pub fn needs_rewriting(pattern: &str) -> bool {
     rewritten(pattern) != pattern && Regex::new(pattern).is_err()
 }
 
-/// Spells out what only PCRE takes literally: text between `\Q` and `\E`, and the hyphen of `[\w-.]`.
+/// Escapes the constructs that only PCRE treats as literals: text between `\Q` and `\E`, and the hyphen in `[\w-.]`.
 fn rewritten(pattern: &str) -> String {
     let (mut out, mut rest) = (String::new(), pattern);
     while let Some((before, escaped)) = rest.split_once('\\') {

@@ -1,4 +1,4 @@
-//! Why a change of metadata is refused, as AMQP names it.
+//! Errors of metadata operations, with their AMQP reply codes.
 
 use std::fmt;
 
@@ -11,7 +11,7 @@ use super::{Arguments, Named, Value, split};
 #[error("{code} - {text}")]
 pub struct Refusal {
     pub code: RefusalCode,
-    /// What was wrong, without the code's name.
+    /// The reply text, without the name of the reply code.
     pub text: String,
 }
 
@@ -67,7 +67,7 @@ impl Refusal {
         Self::new(RefusalCode::NotFound, format!("no exchange {}", Named(name)))
     }
 
-    /// The queue belongs to another connection.
+    /// Returns the 405 error for a queue that is exclusive to another connection.
     pub fn locked(name: &str) -> Self {
         let text = format!(
             "cannot obtain exclusive access to locked queue {}. It could be originally declared on \
@@ -77,7 +77,7 @@ impl Refusal {
         Self::new(RefusalCode::ResourceLocked, text)
     }
 
-    /// A redeclaration that differs from what exists in `argument`.
+    /// Returns the 406 error for a redeclaration with a different value for `argument`.
     pub fn inequivalent(
         argument: &str,
         what: &str,
@@ -92,8 +92,10 @@ impl Refusal {
         ))
     }
 
+    /// Compares one argument of a redeclaration with its current value.
+    ///
     /// # Errors
-    /// 406 if a redeclaration has another value for `argument`, or only one of the two has any.
+    /// Returns 406 if the values differ or only one is set.
     pub fn compare_argument(
         argument: &str,
         what: &str,
@@ -109,7 +111,7 @@ impl Refusal {
         let words = |value: Option<&Value>| match value {
             None => "none".to_owned(),
             Some(value) => {
-                // An exchange has its virtual host before its name.
+                // Strip the virtual host prefix from exchange names.
                 let told = value.as_text().map_or_else(|| value.to_string(), |text| split(text).1.to_owned());
                 if same_kind { format!("'{told}'") } else { format!("the value '{told}' of type '{}'", value.kind()) }
             }

@@ -1,22 +1,22 @@
-//! The text of a file, in whichever encoding an editor saved it.
+//! Decodes text files in the encodings that editors commonly use.
 //!
-//! UTF-8 and UTF-16 are decoded, with or without a byte-order mark, and Windows line ends become `\n`. A code page
-//! cannot be told from another one, so a file in one is refused with the command that converts it.
+//! UTF-8 and UTF-16 are decoded with or without a byte-order mark, and CRLF becomes `\n`. Legacy code pages cannot be
+//! distinguished from each other, so such a file is rejected with a command that converts it.
 
 use std::path::Path;
 
-/// So much of a file is looked at to tell UTF-16 without a mark.
+/// The number of leading bytes examined to detect UTF-16 without a byte-order mark.
 const SAMPLE_BYTES: usize = 4096;
 
-/// Why bytes are no text. `line` is 1-based.
+/// The reason why bytes cannot be decoded as text. `line` is 1-based.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
-    #[error("this is no text: byte {byte:#04x} on line {line} belongs to no character")]
+    #[error("this is not a text file: byte {byte:#04x} on line {line} is not a valid character")]
     Binary { line: usize, byte: u8 },
     #[error("byte {byte:#04x} on line {line} is not UTF-8: the file was saved in a code page, such as Windows-1252")]
     CodePage { line: usize, byte: u8 },
-    /// Everything else is UTF-8.
-    #[error("byte {byte:#04x} on line {line} is not UTF-8, as the rest of the file is")]
+    /// An invalid byte in a file that is otherwise UTF-8.
+    #[error("byte {byte:#04x} on line {line} is not UTF-8, although the rest of the file is")]
     StrayByte { line: usize, byte: u8 },
     #[error("the file ends in the middle of a character, on line {line}: its end is missing")]
     CutOff { line: usize },
@@ -27,7 +27,7 @@ pub enum NotText {
 }
 
 impl NotText {
-    /// What to do about it. `path` is where the bytes came from, `None` if that was no file.
+    /// Returns advice on fixing the error. `path` is the source file, or `None` if the bytes did not come from a file.
     pub fn help(self, path: Option<&Path>) -> String {
         let convert = |from: &str| match path {
             Some(path) => {
@@ -53,10 +53,10 @@ impl NotText {
     }
 }
 
-/// The text that `bytes` stand for, without its byte-order mark and with `\n` at the ends of its lines.
+/// Decodes `bytes` as text, removes any byte-order mark, and converts CRLF to `\n`.
 ///
 /// # Errors
-/// When they are in an encoding that cannot be told, or in none.
+/// Fails if the bytes are not valid UTF-8 or UTF-16.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     let text = match *bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(NotText::Utf32),
@@ -73,8 +73,8 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
 
 type Unit = fn([u8; 2]) -> u16;
 
-/// The order of bytes in UTF-16 without a mark. What people write for programs is mostly ASCII, every other byte of
-/// which is zero then; no other text has zeros.
+/// Detects UTF-16 without a byte-order mark and returns the decoder for its byte order. Configuration files are mostly
+/// ASCII, so in UTF-16 every other byte is zero. Other text has no zero bytes.
 fn unmarked_utf16(bytes: &[u8]) -> Option<Unit> {
     let sample = &bytes[..bytes.len().min(SAMPLE_BYTES)];
     let zeros = |odd: usize| sample.iter().skip(odd).step_by(2).filter(|byte| **byte == 0).count();
@@ -121,13 +121,13 @@ fn utf8(bytes: Vec<u8>) -> Result<String, NotText> {
     })
 }
 
-/// A path as a shell takes it.
+/// Quotes `path` for a shell, if necessary.
 pub fn quoted(path: &str) -> String {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+:".contains(&byte);
     if path.bytes().all(plain) { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
-/// The line on which comes what follows `bytes`.
+/// Returns the 1-based line number of the position just after `bytes`.
 fn line_after(bytes: &[u8]) -> usize {
     bytes.iter().filter(|byte| **byte == b'\n').count() + 1
 }
@@ -155,7 +155,7 @@ mod tests {
         }
         assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
         assert_eq!(decode(b"a".to_vec()).as_deref(), Ok("a"));
-        // A zero byte alone makes no UTF-16.
+        // A single zero byte must not be detected as UTF-16.
         assert_eq!(decode(b"a = \"\0\"\n".to_vec()).as_deref(), Ok("a = \"\0\"\n"));
     }
 
@@ -167,7 +167,7 @@ mod tests {
         let help = refused.help(Some(Path::new("my files/a.toml")));
         assert!(help.contains("`iconv -f WINDOWS-1252 -t UTF-8 'my files/a.toml' > 'my files/a.utf8.toml'`"), "{help}");
         assert!(refused.help(None).contains("`iconv -f WINDOWS-1252 -t UTF-8`"));
-        // The last byte may be of a code page, too.
+        // A code page byte at the very end must not be reported as a truncated file.
         assert_eq!(decode(b"Zo\xeb".to_vec()), Err(NotText::CodePage { line: 1, byte: 0xeb }));
     }
 

@@ -1,13 +1,13 @@
-//! Arguments of declarations and bindings, and headers of messages, as far as routing compares them.
+//! The simplified AMQP field values that routing uses for arguments and message headers.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// A field table: its names in order.
+/// An AMQP field table, sorted by name.
 pub type Arguments = BTreeMap<String, Value>;
 
-/// A field's value. Integers of all widths are one kind: clients choose different ones for the same number.
+/// A field value. All integer widths share one variant, because clients encode the same number with different widths.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Value {
     Void,
@@ -27,7 +27,7 @@ impl Value {
         Self::Text(text.as_bytes().to_vec())
     }
 
-    /// The same for all values that say the same, whatever kind of number they chose for it.
+    /// Converts a whole-number float to an integer, so that equal numbers compare equal regardless of their type.
     pub fn canonical(&self) -> Self {
         if let Self::Float(bits) = self {
             let number = f64::from_bits(*bits);
@@ -38,7 +38,7 @@ impl Value {
         self.clone()
     }
 
-    /// The text, if it is one.
+    /// Returns the value as a string, if it is valid UTF-8 text.
     pub fn as_text(&self) -> Option<&str> {
         match self {
             Self::Text(bytes) => std::str::from_utf8(bytes).ok(),
@@ -46,7 +46,7 @@ impl Value {
         }
     }
 
-    /// What RabbitMQ calls a value of this kind.
+    /// Returns RabbitMQ's name for the value's type.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Void => "void",

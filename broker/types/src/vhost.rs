@@ -69,12 +69,12 @@ pub fn is_vhost_name(name: &str) -> bool {
     !name.contains(SEPARATOR)
 }
 
-/// The host, and the name there.
+/// Splits a full name into its virtual host and the name within that host.
 pub fn split(full_name: &str) -> (&str, &str) {
     full_name.split_once(SEPARATOR).unwrap_or((ROOT, full_name))
 }
 
-/// A queue or exchange as RabbitMQ's messages name it.
+/// Displays a full name as in RabbitMQ's error texts: `'name' in vhost '/'`.
 pub struct Named<'a>(pub &'a str);
 
 impl fmt::Display for Named<'_> {

@@ -1,20 +1,21 @@
-//! Is a concurrent history that of one FIFO queue? Decided by a sweep over sorted intervals, O(n log n).
+//! Decides whether a concurrent history is linearizable as a FIFO queue, by a sweep over sorted intervals in O(n log
+//! n).
 //!
-//! Input: one interval per operation on one queue, values distinct. The operation took effect at one point within
-//! its interval. For complete histories, Henzinger, Sezgin and Vafeiadis (arXiv 1502.07639) show that no linearization
-//! exists exactly if one of these patterns does:
-//! - a value is removed that was never added, or whose removal ends before its addition begins;
+//! The input is one interval per operation on one queue, with distinct values. Each operation took effect at one point
+//! in its interval. Henzinger, Sezgin and Vafeiadis (arXiv 1502.07639) show that a complete history is not linearizable
+//! if and only if it contains one of these patterns:
+//! - a value is removed but was never added, or its removal ends before its addition begins;
 //! - a value is removed twice;
-//! - `a` was added wholly before `b`, `b` was removed, and `a` was removed wholly after `b` or never;
-//! - a removal that found the queue empty, although at each point of its interval some value was certainly there. A
-//!   value is certainly there strictly between the end of its addition and the start of its removal (for ever, if it
-//!   is never removed); the value need not be the same at every point.
+//! - `a` was added strictly before `b`, `b` was removed, and `a` was removed strictly after `b` or never;
+//! - a removal found the queue empty, although some value was definitely present at each point of its interval. A value
+//!   is definitely present strictly between the end of its addition and the start of its removal (forever, if it is
+//!   never removed). The value can differ from point to point.
 //!
-//! An addition that may or may not have happened does not belong here: leave it out, or close its interval at the
-//! point that proves it.
+//! Additions with an unknown outcome are not supported. Omit them, or end their interval at the event that proves that
+//! they happened.
 
-/// One operation. `start` and `end` are in any unit of time, both ends included. An end before its start is read as
-/// a point at `start`.
+/// One operation and its time span. `start` and `end` are inclusive and can be in any unit. If `end` is before `start`,
+/// the interval is the single point `start`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Interval {
     pub start: u64,
@@ -36,10 +37,10 @@ pub enum Verdict {
     Violated(Pattern),
 }
 
-/// Why there is no linearization. Numbers are indices into the checked slice.
+/// The reason why a history is not linearizable. The fields are indices into the checked slice.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pattern {
-    /// Two additions of one value: the input is not one that this algorithm decides.
+    /// One value was added twice. This input is invalid, because the algorithm requires distinct values.
     AddedTwice {
         first: usize,
         second: usize,
@@ -55,21 +56,23 @@ pub enum Pattern {
         first: usize,
         second: usize,
     },
-    /// `earlier` was added wholly before `later`, and removed wholly after it (`None`: never).
+    /// The earlier value was added strictly before the later value, but removed strictly after it. `earlier_remove` is
+    /// `None` if it was never removed.
     Overtaken {
         earlier_add: usize,
         earlier_remove: Option<usize>,
         later_add: usize,
         later_remove: usize,
     },
-    /// `chain`: additions whose values, one after the other, were certainly there all the time.
+    /// A removal found the queue empty although it was not. `chain` lists additions whose values together kept the
+    /// queue non-empty throughout.
     NotEmpty {
         empty: usize,
         chain: Vec<usize>,
     },
 }
 
-/// Decides whether `intervals`, in any order, are those of a FIFO queue that starts empty.
+/// Checks whether `intervals`, in any order, are linearizable as a FIFO queue that starts empty.
 pub fn check(intervals: &[Interval]) -> Verdict {
     match find(intervals) {
         Ok(()) => Verdict::Linearizable,
@@ -77,12 +80,13 @@ pub fn check(intervals: &[Interval]) -> Verdict {
     }
 }
 
-/// A value's life. Indices are `u32` so that a million operations stay within the caches' reach.
+/// The addition and removal intervals of one value. Indices are `u32` so that a million operations fit in the CPU
+/// caches.
 #[derive(Clone, Copy)]
 struct Life {
     add_start: u64,
     add_end: u64,
-    /// `u64::MAX` twice if it was never removed.
+    /// `remove_start` and `remove_end` are both `u64::MAX` if the value was never removed.
     remove_start: u64,
     remove_end: u64,
     add: u32,
@@ -139,9 +143,11 @@ fn ends(interval: &Interval) -> (u64, u64) {
     (interval.start, interval.end.max(interval.start))
 }
 
-/// Looks for `a` added wholly before `b`, with `b` removed and `a` removed wholly later or never: for each `b` in
-/// order of the start of its addition, the latest start of removal among all that were added by then is enough.
-/// Leaves `lives` in order of the end of addition.
+/// Looks for a value `a` added strictly before a value `b`, where `b` was removed and `a` was removed strictly later or
+/// never.
+///
+/// Visits each `b` in order of `add_start`, and compares it only with the latest `remove_start` among the values
+/// already added. Leaves `spans` sorted by `add_end`.
 fn overtaken(lives: &mut [Life]) -> Result<(), Pattern> {
     lives.sort_unstable_by_key(|life| life.add_end);
     let mut later: Vec<u32> = (0..lives.len() as u32).filter(|&index| lives[index as usize].remove.is_some()).collect();
@@ -151,7 +157,7 @@ fn overtaken(lives: &mut [Life]) -> Result<(), Pattern> {
     for later in later {
         let later = lives[later as usize];
         while added < lives.len() && lives[added].add_end < later.add_start {
-            // A value that is never removed is slower than one whose removal starts at the last possible instant.
+            // A value that is never removed sorts after a value whose removal starts at `u64::MAX`.
             let key = |index: usize| (lives[index].remove_start, lives[index].remove.is_none());
             if slowest.is_none_or(|slowest| key(slowest) < key(added)) {
                 slowest = Some(added);
@@ -173,14 +179,14 @@ fn overtaken(lives: &mut [Life]) -> Result<(), Pattern> {
     Ok(())
 }
 
-/// Looks for an empty removal whose interval is covered by the times in which some value was certainly there.
-/// `lives` come in order of the end of addition, which is the order in which those times begin.
+/// Looks for a removal that found the queue empty although some value was definitely present throughout its interval.
+/// `spans` must be sorted by `add_end`, the time at which a value becomes definitely present.
 fn empties(intervals: &[Interval], lives: Vec<Life>) -> Result<(), Pattern> {
     let mut empties: Vec<u32> =
         (0..intervals.len() as u32).filter(|&i| intervals[i as usize].operation == Operation::Empty).collect();
     empties.sort_unstable_by_key(|&index| intervals[index as usize].start);
-    // Open intervals (begin, end, first life of the run): the union of certain presences, in runs that leave no
-    // point between them. Two runs that only touch leave the point where they touch.
+    // Merge the times at which values are definitely present into open intervals: (start, end, index of the first
+    // span). Intervals that only touch stay separate, because the queue may be empty at that point.
     let mut lives = lives;
     lives.retain(|life| life.add_end < until(life));
     let mut runs: Vec<(u64, u64, usize)> = Vec::new();
@@ -206,12 +212,13 @@ fn empties(intervals: &[Interval], lives: Vec<Life>) -> Result<(), Pattern> {
     Ok(())
 }
 
-/// When a value's certain presence ends. Nothing removes an unremoved value, not even the last instant.
+/// Returns the time until which the value is definitely present, or `u64::MAX` if it is never removed.
 fn until(life: &Life) -> u64 {
     life.remove_start
 }
 
-/// The fewest values that cover `start..=end` without a gap: always the one that stays longest.
+/// Returns the fewest additions whose values cover `start..=end` without a gap. Greedily picks the value that stays
+/// longest.
 fn chain(lives: &[Life], start: u64, end: u64) -> Vec<usize> {
     let mut chain = Vec::new();
     let mut reached = start;

@@ -1,12 +1,12 @@
-//! The invariants, one file per family.
+//! The invariant checkers, one file per family.
 //!
-//! A checker reads a [`History`] and nothing else. It never reports what a correct broker may do: where the history
-//! does not say enough, the verdict is *undecided* or the case is left out of the count. Every checker is linear in
-//! the length of the history, or linear after one sort.
+//! A checker reads only a [`History`]. It never reports behaviour that a correct broker may show. If the history has
+//! too little information, the verdict is *undecided* or the case is not counted. Every checker is linear in the length
+//! of the history, or linear after one sort.
 //!
-//! `queues` has what clients are promised, `raft` what the replicas' logs must show, `liveness` that everything works
-//! again after the faults, and `evidence` what all of them share. [`fifo`] is the bare algorithm below
-//! `queue-linearizable`. `along` judges a long history while it grows.
+//! `queues` checks client-visible guarantees, `raft` checks the replicas' logs, and `liveness` checks recovery from
+//! faults. `evidence` holds the shared indexes. [`fifo`] is the algorithm behind `queue-linearizable`. `incremental`
+//! checks a long history while it grows.
 
 mod along;
 pub mod evidence;
@@ -35,15 +35,15 @@ use queues::{
 use raft::{durability, progress, quorum, replication};
 use serde::{Deserialize, Serialize};
 
-/// How often a client was given a lock while another believed to have it.
+/// Returns how often a client acquired a lock while another client still believed that it held the lock.
 pub fn lock_overlaps(history: &History) -> u64 {
     lock::overlap(history).times
 }
 
-/// What the checkers need to know besides the history.
+/// Settings for the checkers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckConfig {
-    /// How long after the last heal the cluster may take until everything works again (virtual time).
+    /// How long the cluster may take to recover after the last heal, in virtual time.
     pub liveness_bound: Duration,
 }
 
@@ -53,7 +53,7 @@ impl Default for CheckConfig {
     }
 }
 
-/// A promise that the broker makes, by the name used in scenarios and reports.
+/// A guarantee that the broker must uphold. Scenarios and reports refer to it by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Invariant {
@@ -125,7 +125,7 @@ impl Invariant {
         Self::Liveness,
     ];
 
-    /// The name used in scenarios and reports.
+    /// Returns the name used in scenarios and reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::NoConfirmedLoss => "no-confirmed-loss",
@@ -162,10 +162,10 @@ impl Invariant {
         }
     }
 
-    /// People look for `delivery-count` under the name of the queue's setting, too.
+    /// An alias for `delivery-count`, because users also look for it under the name of the queue argument.
     const DELIVERY_LIMIT: &str = "delivery-limit";
 
-    /// All that [`Self::from_name`] takes.
+    /// Returns all names that [`Self::from_name`] accepts.
     pub fn names() -> impl Iterator<Item = &'static str> {
         Self::ALL.into_iter().map(Self::name).chain([Self::DELIVERY_LIMIT])
     }
@@ -175,47 +175,54 @@ impl Invariant {
         Self::ALL.into_iter().find(|invariant| invariant.name() == name)
     }
 
-    /// What is promised, in a sentence.
+    /// Returns a one-sentence description of the guarantee.
     pub fn describe(self) -> &'static str {
         match self {
             Self::NoConfirmedLoss => "every confirmed message is seen at least once by the end of the final drain",
             Self::NoPhantom => "every delivered message was published before, to that queue, with that body",
             Self::NoFreshDuplicate => "no message is delivered again without being flagged as redelivered",
             Self::AttemptsBound => "a sequence enters its queue at most once per attempt to publish it",
-            Self::NoAckResurrection => "no message goes to anyone after its settle has committed",
+            Self::NoAckResurrection => "no message is delivered after its settle has committed",
             Self::SingleOwner => "no message belongs to two consumers at once",
             Self::DeliveryCount => {
-                "each requeue raises a message's delivery count by one, nothing resets it, and its limit is kept"
+                "each requeue raises a message's delivery count by one, nothing resets it, and the delivery limit is enforced"
             }
-            Self::SettleApplied => "what a client settles its queue settles, the same way, and nothing else",
-            Self::ConfirmProtocol => "each publish has one outcome, and nothing else does",
-            Self::LogMatching => "log entries of one index and term are the same, and follow the same",
+            Self::SettleApplied => "a queue applies exactly the acks, nacks and rejects that clients send",
+            Self::ConfirmProtocol => "each publish has one outcome, and each outcome matches a publish",
+            Self::LogMatching => "logs that share an entry's index and term are identical up to that entry",
             Self::Monotonic => "a node's term, commit index and applied index never go backwards",
             Self::PublisherOrder => "first deliveries keep each publisher's order, per pair of channels",
             Self::RequeueOrder => "requeued messages are served from their original position",
             Self::Prefetch => "no consumer holds more unsettled deliveries than its prefetch",
-            Self::QueueLinearizable => "publishes and first removals are those of one FIFO queue",
+            Self::QueueLinearizable => "publishes and first removals are linearizable as one FIFO queue",
             Self::OneLeaderPerTerm => "no two nodes lead one group in the same term",
             Self::CommittedStays => "a committed entry is in the log of every later leader, unchanged",
             Self::ReplicaAgreement => "replicas that have applied the same entries have the same state",
-            Self::Quorum => "a majority of the voters has what is committed, and they change one at a time",
+            Self::Quorum => "a majority of the voters has every committed entry, and voters change one at a time",
             Self::Durability => "a restarted node remembers every vote and every log entry that it acknowledged",
-            Self::Lock => "no two clients hold the lock at once: the one message of its queue",
-            Self::DeadLetter => "what a queue gives up arrives where its dead letters go",
-            Self::Delay => "a message that is to come later comes no earlier than that",
-            Self::Ttl => "a message is handed out while it lives, and expires when its time is over",
-            Self::Priority => "no message is handed out while one of a higher priority is ready",
-            Self::SingleActiveConsumer => "a queue for one active consumer serves no other until that one is gone",
+            Self::Lock => "no two clients hold the lock (a queue's single message) at once",
+            Self::DeadLetter => "every dead-lettered message reaches its dead-letter queue",
+            Self::Delay => "a delayed message is not delivered before its delay has passed",
+            Self::Ttl => "a message is delivered only within its TTL, and expires on time",
+            Self::Priority => "no message is delivered while one of a higher priority is ready",
+            Self::SingleActiveConsumer => {
+                "a queue serves only its single active consumer until that consumer is detached"
+            }
             Self::MaxLength => "a queue has no more ready messages than its limit, and does not overflow below it",
             Self::ConsumerPriority => "no consumer is served while one of a higher priority has credit",
-            Self::TemporaryQueue => "a temporary queue serves its subscriber in order, and goes when it should",
-            Self::ChangeApplied => "what was unbound, purged or deleted is gone, and a delete keeps to its condition",
+            Self::TemporaryQueue => {
+                "a temporary queue serves its subscriber in order, and is deleted at the right time"
+            }
+            Self::ChangeApplied => {
+                "unbinds, purges and deletes take effect, and deletes respect if-empty and if-unused"
+            }
             Self::Liveness => "after the last heal everything works again within the bound",
         }
     }
 }
 
-/// All invariants but those about something that none of the queues does, and that nobody has `asked` for by name.
+/// Returns the invariants to check. An invariant about a feature that the run does not use is omitted unless it is in
+/// `requested`.
 pub fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<Invariant> {
     let any = |does: &dyn Fn(&QueueRules) -> bool| history.rules.iter().any(does);
     let publishes = |asks: &dyn Fn(&Publishing) -> bool| history.publishing.iter().any(asks);
@@ -237,12 +244,11 @@ pub fn concerning(history: &History, asked: &BTreeSet<Invariant>) -> Vec<Invaria
     Invariant::ALL.into_iter().filter(|invariant| asked.contains(invariant) || concerns(invariant)).collect()
 }
 
-/// Judges `history` under each of `names`, in their order. Every result counts as required.
+/// Checks `history` against each invariant in `names`, in order. Every result is marked as required.
 ///
-/// Where something happened that no broker can make up for (see [`Ledger::beyond_recovery`]), what breaks from then on
-/// is *not recoverable*, and so is what cannot be decided from then on: at worst it is broken. What was broken before
-/// stays a violation, and what was open before and is still open stays undecided: both are looked for in the history up
-/// to there.
+/// After a loss that no broker could recover from (see [`Ledger::unrecoverable_loss`]), new violations and newly
+/// undecided results are reported as *not recoverable*. The history before the loss is checked separately. A violation
+/// found there remains a violation, and a result that is undecided both there and at the end remains undecided.
 pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Vec<InvariantResult> {
     let ledger = Ledger::new(history);
     let beyond = ledger.beyond_recovery();
@@ -271,8 +277,10 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
         }
         let mut judgement = sentence(&ledger, config, name);
         if let Some(at) = came_back.filter(|_| follows_messages(name)) {
-            let why =
-                format!("a message came back at {} whose past was forgotten; `--hold all` keeps it", seconds(at.0));
+            let why = format!(
+                "a message reappeared at {} after its events were pruned; rerun with `--hold all`",
+                seconds(at.0)
+            );
             judgement = judgement.doubted(why);
         }
         let judgement = match &beyond {
@@ -284,9 +292,11 @@ pub fn check(history: &History, config: &CheckConfig, names: &[Invariant]) -> Ve
     names.iter().map(judge).collect()
 }
 
-/// What one node owes to one client or to itself, it owes whatever the others have lost. Two leaders of a term are
-/// excused only by a `forgetful` voter that elected one: a node with an empty disk sees that it has forgotten, and has
-/// no vote.
+/// Returns whether an unrecoverable data loss excuses a violation of the invariant.
+///
+/// Invariants that are local to one node are never excused. Two leaders in one term are excused only after an
+/// `amnesiac_election`, in which a voter had undetected data loss. A node with an empty disk can detect the loss and
+/// must not vote.
 fn is_excused(name: Invariant, forgetful: bool) -> bool {
     match name {
         Invariant::ConfirmProtocol | Invariant::NoPhantom | Invariant::Prefetch | Invariant::Durability => false,
@@ -295,7 +305,7 @@ fn is_excused(name: Invariant, forgetful: bool) -> bool {
     }
 }
 
-/// Whether it holds what becomes of a message against what happened to it before.
+/// Returns whether the invariant compares a message's events with earlier events of the same message.
 fn follows_messages(name: Invariant) -> bool {
     use Invariant as I;
     matches!(
@@ -313,17 +323,17 @@ fn follows_messages(name: Invariant) -> bool {
     )
 }
 
-/// The history before `at`.
+/// Returns a copy of the history before `at`.
 fn up_to(history: &History, at: Position) -> History {
     History { events: history.events[..at].to_vec(), forgotten: history.forgotten.clone(), ..history.without_events() }
 }
 
-/// The violation that a long run has found on its way, if it has.
+/// Returns the violation of the invariant that incremental checking found during the run, if any.
 fn found_before(history: &History, name: Invariant) -> Option<&InvariantResult> {
     history.forgotten.violated.iter().find(|result| result.name == name.name())
 }
 
-/// What a history shows that goes on afterwards. What is owed after the heal must be given its time, and is none of it.
+/// Checks one invariant on a prefix of the history, skipping the checks that apply only after the heal.
 fn sentence_of_a_part(ledger: &Ledger<'_>, config: &CheckConfig, name: Invariant) -> Judgement {
     match name {
         Invariant::Liveness => liveness::owed_during_faults(ledger, config),

@@ -1,32 +1,30 @@
-//! `liveness`: after the last heal and a bound, everything works again.
+//! `liveness`: the cluster works again within a time bound after the last heal.
 //!
-//! During the faults too, however the run ends:
-//! - no message is ready while a consumer has credit, after any entry of the log (see [`starvation`]);
-//! - no leader leads on for longer than the bound while its disk does not answer (see [`stalled`]);
-//! - no node lingers that was asked to stop (see [`lingering`]);
-//! - no message is still assigned to a process that is gone, where the queue had a leader all the time (see
-//!   [`gone`]);
-//! - no queue stands still while a majority of its voters is well (see [`standstill`]), and none is without a leader,
-//!   nor is the metadata (see [`leaderless`]).
+//! These checks also apply during faults, regardless of how the run ends:
+//! - after each log entry, no message is ready while a consumer has credit (see [`starvation`]);
+//! - a leader whose disk is stalled steps down within the bound (see [`stalled_leader`]);
+//! - a node that is asked to stop exits in time (see [`slow_shutdown`]);
+//! - a queue with a stable leader requeues the messages assigned to a node that is down (see [`orphaned_messages`]);
+//! - with a healthy majority of voters, a queue keeps committing (see [`stalled_queue`]), and every queue and the
+//!   metadata group has a leader (see [`leaderless`]).
 //!
-//! Then a recoverability oracle: with a majority of nodes, or of some group's voters, gone at the end, or with one that
-//! lost what it had synced, nothing more is owed. Else, each only where the history lasts long enough to tell:
-//! - every member runs, unless faults are to blame that it does not;
-//! - a publish whose channel lives, and whose publisher waits, has an outcome (see also [`unanswered`]);
+//! Nothing more is required if the cluster or a group has no majority at the end, because nodes are down or have lost
+//! fsynced data. Otherwise these checks apply, each only if the history is long enough to decide it:
+//! - every member is running, unless a fault explains why not;
+//! - a publish gets an outcome if its channel stays open and its publisher waits (see also [`unanswered`]);
 //! - every group has a leader;
-//! - every running replica has applied what any replica had applied one bound before the end;
-//! - no message is still assigned to a process that is gone, or to a node whose clients have all left;
-//! - every consumer that lives is served (see [`forgotten`]);
-//! - no publisher is still asked to hold back (see [`blocked`]);
-//! - what a queue gives to a consumer reaches its client (see [`unsent`]), and what that settles takes effect
-//!   (see `unheeded`);
-//! - no client keeps a message for longer than the broker grants (see [`kept`]);
-//! - no connection is lost, and no answer awaited in vain, without a fault to explain it (see [`parted`]);
-//! - every node that runs takes clients and answers them (see [`admission`]);
-//! - dead letters move on (see [`unburied`]);
-//! - the room of what is acked has come back (see [`unreclaimed`]);
-//! - the final drain emptied every queue, through every node that can run (see `drained`): what was ready
-//!   could be delivered. If it did not, and nothing above is broken, the question stays open.
+//! - every running replica has applied the entries that any replica had applied one bound before the end;
+//! - no message is still assigned to an exited process, or to a node whose clients have all disconnected;
+//! - every connected consumer is served (see [`detached_consumers`]);
+//! - no publisher is still blocked (see [`blocked`]);
+//! - assigned messages reach the client (see [`unsent`]), and settles take effect (see `ignored_settles`);
+//! - the consumer timeout is enforced (see [`consumer_timeout`]);
+//! - no connection is lost and no request times out without a fault (see [`unexplained_disconnects`]);
+//! - every running node accepts and answers clients (see [`admission`]);
+//! - dead letters are forwarded (see [`stuck_dead_letters`]);
+//! - the disk space of acked messages is reclaimed (see [`disk_usage`]);
+//! - the final drain emptied every queue through every node that can run (see `drained`). If only this check fails, the
+//!   verdict is undecided.
 
 mod admission;
 mod blocked;
@@ -85,10 +83,10 @@ use crate::{
 
 const UNIT: &str = "obligations";
 
-/// What a channel held must be back in its queue within this part of the bound after it was closed.
+/// After a channel closes, its unacked messages must be requeued within the liveness bound divided by this value.
 const CLOSE_PART: u64 = 4;
 
-/// A consumer that has credit must be served within this part of the bound.
+/// A consumer with credit must be served within the liveness bound divided by this value.
 const ATTACH_PART: u64 = 2;
 
 pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
@@ -111,7 +109,8 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let there = all_there(ledger, healed);
     let owed = there.saturating_add(bound);
     let end = ledger.end().0;
-    // A run may end before the bound, with everything done; what is not done yet by then is not late either.
+    // A run may end before the bound expires. It passes if all work is done. Unfinished work is not yet late, so it
+    // makes the verdict undecided.
     let early = end < owed;
     let (due, patience) = if early { (end, 0) } else { (owed, bound) };
     let mut watch = Watch { ledger, running, healed, due, patience, end, checked };
@@ -130,7 +129,7 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let (disks, overfull) = unreclaimed(ledger, bound);
     watch.checked += disks;
     let since_heal = seconds(end.saturating_sub(ledger.time(healed).0));
-    // Disks are given back all the time, so a run that ends before the bound shows it too.
+    // Disk space is reclaimed continuously, so excess usage is a violation even if the run ends before the bound.
     if let (None, Some(witness)) = (&broken, overfull) {
         return Judgement::violated(watch.checked, UNIT, witness);
     }
@@ -149,13 +148,14 @@ pub(crate) fn liveness(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     }
 }
 
-/// The part of it that needs no heal, of a history that goes on afterwards.
+/// Runs only the liveness checks that also apply during faults. Used on a prefix of the history.
 pub(crate) fn owed_during_faults(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let DuringFaults { checked, broken, .. } = DuringFaults::of(ledger, nanos(config.liveness_bound));
     Judgement::unless(checked, UNIT, broken)
 }
 
-/// All of it that a long history shows on its way: that, and what concerns messages which may then be forgotten.
+/// Runs the liveness checks for a run in progress: the checks that apply during faults, and the checks on messages that
+/// are about to be pruned.
 pub(crate) fn owed_so_far(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
     let bound = nanos(config.liveness_bound);
     let DuringFaults { checked, broken, .. } = DuringFaults::of(ledger, bound);
@@ -163,17 +163,18 @@ pub(crate) fn owed_so_far(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgemen
     Judgement::unless(checked + served, UNIT, broken.or(wronged))
 }
 
-/// How much of what clients were given, settled and lost was looked at, and the first that should not be.
+/// Checks deliveries, settles, disconnects and the consumer timeout. Returns the number of cases checked and the first
+/// violation.
 fn owed_to_clients(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let (given, stuck) = unsent(ledger, bound / ATTACH_PART);
-    // The whole bound: a command that is lost is sent again after a while, and may be lost again.
+    // Allow the full bound, because a lost command is resent only after a delay and may be lost again.
     let (settled, lost) = unheeded(ledger, bound);
     let (channels, parted) = parted(ledger);
     let (taken, kept) = kept_for_ever(ledger);
     (given + settled + channels + taken, stuck.or(lost).or(parted).or(kept))
 }
 
-/// What is owed during the faults too, and so however the run ends.
+/// The results of the liveness checks that also apply during faults, regardless of how the run ends.
 struct DuringFaults {
     checked: u64,
     held: BTreeMap<(GroupId, u64), Holder>,
@@ -194,7 +195,7 @@ impl DuringFaults {
     }
 }
 
-/// Why no majority can do what is owed after the heal, if so.
+/// Returns the reason why the cluster has no majority to recover with after the heal, if any.
 fn cannot_recover(
     ledger: &Ledger<'_>,
     running: &BTreeMap<NodeId, Option<Position>>,
@@ -207,51 +208,50 @@ fn cannot_recover(
         .collect();
     if !running.is_empty() && gone.len() * 2 >= running.len() {
         let (gone, all) = (gone.len(), running.len());
-        return Some(format!("{gone} of {all} nodes are gone at the end, so no majority can form"));
+        return Some(format!("{gone} of {all} nodes are down at the end, so no majority can form"));
     }
     let bereft = ledger.majority_of_voters_among(|node, group| gone.contains(&node) || ledger.lacks(node, group));
     if let Some(group) = bereft {
         let group = ledger.group(group);
-        return Some(format!("half of the voters of {group} or more are gone at the end, or lack what they lost"));
+        return Some(format!("at least half of the voters of {group} are down or missing data at the end"));
     }
     ledger.majority_lost().map(|beyond| beyond.why.clone())
 }
 
 struct Watch<'a, 'h> {
     ledger: &'a Ledger<'h>,
-    /// Since when each node runs; `None` if it does not at the end.
+    /// The position of each node's last start, or `None` if the node is down at the end.
     running: BTreeMap<NodeId, Option<Position>>,
     healed: Position,
-    /// When everything must work, in virtual nanoseconds.
+    /// The time by which the cluster must have recovered, in virtual nanoseconds.
     due: u64,
-    /// How long anything may take, in virtual nanoseconds.
+    /// The time allowed for a single operation, in virtual nanoseconds.
     patience: u64,
     end: u64,
     checked: u64,
 }
 
 impl Watch<'_, '_> {
-    /// Every member runs, unless faults are to blame.
+    /// Checks that every member is running, unless a fault explains its exit.
     fn members(&mut self, fallen: &BTreeMap<NodeId, Fall<'_>>) -> Option<Witness> {
         self.checked += self.running.len() as u64;
         let (node, fall) = fallen.first_key_value()?;
         let reason = fall.reason.map(|reason| format!(" ({reason})")).unwrap_or_default();
         let sentence = format!(
-            "{node} ended by itself at {}{reason} and did not run at the end, although no fault had taken what its \
-             disk had synced",
+            "{node} exited at {}{reason} and was down at the end, although no fault had destroyed its fsynced data",
             self.ledger.clock(fall.at)
         );
         Some(Witness { sentence, events: vec![fall.at, self.healed] })
     }
 
-    /// Every publisher that was asked to hold back was let on.
+    /// Checks that every blocked publisher was unblocked in time.
     fn blocked(&mut self) -> Option<Witness> {
         let (checked, broken) = never_let_on(self.ledger, self.due, self.patience);
         self.checked += checked;
         broken
     }
 
-    /// What clients are owed at any time at which nothing is wrong. `bound` in virtual nanoseconds.
+    /// Runs the client-facing checks that apply whenever no fault is active. `bound` is in virtual nanoseconds.
     fn of_clients(&mut self, bound: u64) -> Option<Witness> {
         let ledger = self.ledger;
         let (knocked, shut) = admission(ledger, &self.running, self.due);
@@ -271,14 +271,14 @@ impl Watch<'_, '_> {
             }
             let answered = match attempt.outcome {
                 None => false,
-                // The publisher stopped listening; what it would have heard is unknown.
+                // The publisher stopped waiting before the deadline, so this publish cannot be checked.
                 Some((PublishOutcome::Unknown, at)) if ledger.time(at).0 < due => continue,
                 Some((_, at)) => ledger.time(at).0 <= due,
             };
             self.checked += 1;
             if !answered {
                 let sentence = format!(
-                    "{} was published at {} on a channel that lived on; {} after the heal it had no outcome",
+                    "{} was published at {} on a channel that stayed open; {} after the heal it had no outcome",
                     ledger.message(attempt.id),
                     ledger.clock(attempt.published),
                     seconds(due.saturating_sub(ledger.time(self.healed).0))
@@ -291,7 +291,7 @@ impl Watch<'_, '_> {
         None
     }
 
-    /// Every group has a leader at some moment after the bound.
+    /// Checks that every group has a leader at some time after the recovery deadline.
     fn leaders(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
         let mut groups: BTreeMap<GroupId, Leadership> = BTreeMap::new();
@@ -326,14 +326,15 @@ impl Watch<'_, '_> {
         let (group, state) = groups.into_iter().find(|(_, group)| !group.served && group.leaders.is_empty())?;
         let since = state.left.map_or("ever".to_owned(), |at| format!("since {}", ledger.clock(at)));
         let sentence = format!(
-            "{} had no leader {since}, although the faults were healed at {} and a majority runs",
+            "{} had no leader {since}, although the faults were healed at {} and a majority is running",
             ledger.group(group),
             ledger.clock(self.healed)
         );
         Some(Witness { sentence, events: state.left.into_iter().chain([self.healed]).collect() })
     }
 
-    /// Every running replica has applied what any replica had applied one bound before the end.
+    /// Checks that every running replica has applied the entries that any replica had applied one liveness bound before
+    /// the end.
     fn convergence(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
         let settled = self.end - self.patience;
@@ -367,7 +368,7 @@ impl Watch<'_, '_> {
                 let reached = reached.get(&(node, group)).copied().unwrap_or(0);
                 if reached < goal {
                     let sentence = format!(
-                        "entry {goal} of {} was applied at {}, but {node}, which runs, had applied only up to {reached} \
+                        "entry {goal} of {} was applied at {}, but {node}, which is running, had applied only up to {reached} \
                          at the end, {} later",
                         ledger.group(group),
                         ledger.clock(at),
@@ -380,10 +381,10 @@ impl Watch<'_, '_> {
         None
     }
 
-    /// No message is still assigned to a process that ended long ago.
+    /// Checks that no message is still assigned to a node process that exited more than the timeout ago.
     fn orphans(&mut self) -> Option<Witness> {
         let ledger = self.ledger;
-        // Held messages as each node's stream tells, since its state was last unknown.
+        // The assigned messages according to each replica's events since its last restart or snapshot.
         let mut held: BTreeMap<(NodeId, GroupId), BTreeMap<u64, (NodeId, Position)>> = BTreeMap::new();
         for (at, event) in ledger.history.events.iter().enumerate() {
             let (node, observation) = match &event.kind {
@@ -430,7 +431,7 @@ impl Watch<'_, '_> {
             if let Some((message, owner, assigned, ended)) = orphan {
                 let sentence = format!(
                     "message {message} of {} is still assigned to a channel of {owner}, whose process ended at {} \
-                     (as {node} knows)",
+                     (according to {node})",
                     ledger.group(group),
                     ledger.clock(ended)
                 );
@@ -442,16 +443,17 @@ impl Watch<'_, '_> {
 }
 
 impl Watch<'_, '_> {
-    /// Every consumer that has lived long enough to be served is.
+    /// Checks that queues serve every consumer that has had enough time to be attached.
     fn forgotten(&mut self) -> Option<Witness> {
         let (checked, witness) = forgotten(self.ledger, self.due, self.patience / ATTACH_PART);
         self.checked += checked;
         witness
     }
 
-    /// Where all clients of a node have left, nothing is assigned to it, and it consumes nothing. A channel that was
-    /// lost before the heal must be found dead within the bound; one that ended later was closed, which takes no time
-    /// to notice.
+    /// Checks that a node whose clients have all disconnected has no assigned messages and no consumers.
+    ///
+    /// The broker has the full bound to detect a channel lost before the heal. A channel that ended later was closed
+    /// explicitly, so it needs no detection time.
     fn abandoned(
         &mut self,
         held: &BTreeMap<(GroupId, u64), Holder>,
@@ -499,15 +501,16 @@ impl Watch<'_, '_> {
         None
     }
 
-    /// The client that had channel `number` of `node` at `at`, and when it lost it.
+    /// Returns the name of the client that had channel `number` on `node` at `at`, and the position at which it lost
+    /// the channel.
     fn owner_left(&self, node: NodeId, number: u64, at: Position) -> Option<(String, Position)> {
         let (channel, _) = pairing::at(&pairing::pair(self.ledger), node, number, at)?;
         Some((self.ledger.client(channel), self.ledger.channels.get(&channel)?.lost?))
     }
 }
 
-/// When all faults were healed and those nodes had started that were down then, in virtual nanoseconds: one that ended
-/// by itself while an operator wanted it gone is started later.
+/// Returns the time, in virtual nanoseconds, by which all faults were healed and the nodes that were down had
+/// restarted. A node that exited while an operator was removing it restarts later than the heal.
 fn all_there(ledger: &Ledger<'_>, healed: Position) -> u64 {
     let mut down: BTreeSet<NodeId> = BTreeSet::new();
     let mut last = healed;
@@ -524,9 +527,9 @@ fn all_there(ledger: &Ledger<'_>, healed: Position) -> u64 {
 #[derive(Default)]
 struct Leadership {
     leaders: BTreeSet<NodeId>,
-    /// There was a leader after the bound.
+    /// Whether the group had a leader after the recovery deadline.
     served: bool,
-    /// When the last leader was gone.
+    /// The position at which the group last lost a leader.
     left: Option<Position>,
 }
 

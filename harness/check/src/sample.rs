@@ -1,8 +1,9 @@
-//! Histories to measure checkers with.
+//! Generates histories for benchmarking the checkers.
 
 use super::fifo::{Interval, Operation};
 
-/// About `operations` overlapping additions and removals of a correct queue, with an empty removal now and then.
+/// Generates about `operations` overlapping additions and removals of a correct FIFO queue, with occasional empty
+/// removals.
 pub fn correct_queue(operations: u64) -> Vec<Interval> {
     (0..operations / 2)
         .flat_map(|value| {

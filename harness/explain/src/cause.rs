@@ -1,4 +1,4 @@
-//! Why something in a witness came about, where the record has it: what detached a consumer, what put a message back.
+//! Finds the causes of witness events in the history: why a consumer was detached, and why a message was requeued.
 
 use ferret_check::evidence::{ledger::Position, pairing};
 use ferret_history::EventKind;
@@ -7,11 +7,12 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::Narrator;
 
-/// A broker notices that a client is gone within this time, in nanoseconds: two heartbeats, and what comes behind them.
+/// Maximum time to detect a lost client connection, in nanoseconds: two heartbeat intervals plus the cleanup that
+/// follows.
 const NOTICED: u64 = 15_000_000_000;
 
 impl Narrator<'_> {
-    /// A sentence for each event of the witness whose cause is known.
+    /// Returns one sentence for each witness event whose cause is known.
     pub(super) fn causes(&self, result: &InvariantResult) -> Vec<String> {
         let mut causes: Vec<String> = Vec::new();
         for at in result.witness.iter().filter_map(|event| self.position(event)) {
@@ -22,7 +23,7 @@ impl Narrator<'_> {
                     Some((what, self.taken_away(at, group, owner, channel)))
                 }
                 Observation::Requeued { group, message } => self.holder(at, group, message).map(|(owner, channel)| {
-                    let what = format!("{} took message {message} back", self.ledger.group(group));
+                    let what = format!("{} requeued message {message}", self.ledger.group(group));
                     (what, self.taken_away(at, group, owner, channel))
                 }),
                 _ => None,
@@ -36,7 +37,7 @@ impl Narrator<'_> {
         causes
     }
 
-    /// Where in the history the event is that was told so.
+    /// Returns the position of a witness event in the history.
     fn position(&self, told: &WitnessEvent) -> Option<Position> {
         let events = &self.ledger.history.events;
         let first = events.partition_point(|event| event.at.0 < told.at_ns);
@@ -44,7 +45,7 @@ impl Narrator<'_> {
         (first..first + same_time).find(|at| self.ledger.line(*at) == *told)
     }
 
-    /// Who held the message right before `at`.
+    /// Returns the node and channel to which `message` was last assigned before `at`.
     fn holder(&self, at: Position, group: GroupId, message: u64) -> Option<(NodeId, u64)> {
         let tape = self.ledger.tape().queues.get(&group)?;
         let given = tape.facts.iter().take_while(|fact| fact.at < at).filter_map(|fact| match *fact.what {
@@ -54,7 +55,7 @@ impl Narrator<'_> {
         given.last()
     }
 
-    /// Why a queue took away, at `at`, what a channel had.
+    /// Explains why a queue detached a channel's consumer, or requeued the channel's messages, at `at`.
     fn taken_away(&self, at: Position, group: GroupId, owner: NodeId, channel: u64) -> String {
         let ledger = &self.ledger;
         let facts = ledger.tape().queues.get(&group).map(|tape| &tape.facts[..]).unwrap_or_default();
@@ -62,24 +63,24 @@ impl Narrator<'_> {
         let mut entry = entry.take_while(|fact| !matches!(fact.what, Observation::Applied { .. }));
         let revoked = |what: &Observation| matches!(*what, Observation::Revoked { owner: of, channel: the, .. } if (of, the) == (owner, channel));
         if entry.any(|fact| revoked(fact.what)) {
-            return format!("it had given {owner} up, which was silent for too long or was removed");
+            return format!("it had declared {owner} lost, because that node timed out or was removed");
         }
         let pairs = self.pairs.get_or_init(|| pairing::pair(ledger));
         let Some((id, opened)) = pairing::at(pairs, owner, channel, at) else {
-            return format!("nothing shows whose channel {channel} of {owner} was");
+            return format!("the history does not show which client owned channel {channel} of {owner}");
         };
         let crash = ledger.crashes.iter().rfind(|crash| crash.node == owner && crash.at > opened && crash.at < at);
         if let Some(crash) = crash {
-            return format!("{owner}, whose process had ended at {}, had started anew", ledger.clock(crash.at));
+            return format!("{owner}, whose process had exited at {}, had restarted", ledger.clock(crash.at));
         }
         let client = ledger.client(id);
         let lost = ledger.channels.get(&id).and_then(|channel| channel.lost);
         let lost = lost.filter(|lost| ledger.time(*lost).0 <= ledger.time(at).0.saturating_add(NOTICED));
         match lost.map(|lost| (lost, &ledger.history.events[lost].kind)) {
             Some((lost, EventKind::ChannelLost { reason, .. })) => {
-                format!("the channel was {client}'s, which lost it at {} ({reason})", ledger.clock(lost))
+                format!("the channel belonged to {client}, which lost it at {} ({reason})", ledger.clock(lost))
             }
-            _ => format!("the channel was {client}'s, which still had it; the record has no reason"),
+            _ => format!("{client} still had the channel open, and no reason was recorded"),
         }
     }
 }

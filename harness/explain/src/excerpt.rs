@@ -1,4 +1,4 @@
-//! Of a long history, what it takes to tell of a failure or of one message.
+//! Reduces a long history to the events needed to explain a failure or one message.
 
 use std::collections::BTreeSet;
 
@@ -8,21 +8,24 @@ use ferret_reports::RunRecord;
 use ferret_scenario::Scenario;
 use warren_platform::Observation;
 
-/// So many events are passed on at once.
+/// Maximum number of events passed to the incremental checker in one batch.
 const BATCH: usize = 1 << 16;
 
-/// Forgets as the run did, but nothing around the witnesses, nor of the messages that they or the user name.
+/// Discards old events as the run did, but keeps the events around witnesses and around messages named by a violation
+/// or by the user.
 pub struct Excerpt {
     along: Along,
     batch: Vec<Event>,
     batch_max: usize,
-    /// Messages by their publishers and sequences, and by their numbers in some queue.
+    /// The messages to keep, by publisher and sequence number. `numbers` identifies further messages by their number in
+    /// a queue.
     names: BTreeSet<(ClientId, u64)>,
     numbers: BTreeSet<u64>,
 }
 
 impl Excerpt {
-    /// `history` has no events yet. `message` is a name such as `pub-1/417`.
+    /// Creates an empty excerpt. `history` must have no events yet. `message` names a message to keep, such as
+    /// `pub-1/417`.
     pub fn new(history: History, record: &RunRecord, message: Option<&str>, hold: usize) -> Self {
         let sentences = record.violated().filter_map(|result| result.explanation.as_deref()).chain(message);
         let words: Vec<&str> = sentences.flat_map(|text| text.split([' ', ',', ';', ':'])).collect();

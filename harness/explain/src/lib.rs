@@ -1,8 +1,8 @@
-//! A run told to a person: what happened to a message, where, and which faults mattered.
+//! Explains a run to the user: the events of a message, the nodes involved, and the relevant faults.
 //!
-//! Everything told here is read from the history and the record; nothing is judged anew. [`Narrator`] puts single
-//! events into words, [`life`] gathers the life of one message across client, log, replicas and disks, [`story`] makes
-//! prose of it.
+//! All facts come from the history and the run record. No invariant is checked again. [`Narrator`] describes single
+//! events. [`life`] collects the lifecycle of one message across clients, log, replicas and disks. [`story`] turns the
+//! result into prose.
 
 mod cause;
 mod excerpt;
@@ -28,10 +28,11 @@ use warren_platform::{GroupId, Observation};
 
 pub use self::{excerpt::Excerpt, life::Life, replicas::Replica, story::Story};
 
-/// Messages that were received, as publisher and sequence, by their queue and their number there.
+/// Maps a queue's group and a message number to the messages (publisher and sequence number) received under that
+/// number.
 type Received = BTreeMap<(GroupId, u64), BTreeSet<(ClientId, u64)>>;
 
-/// Tells events of one history.
+/// Describes the events of one history as text.
 pub struct Narrator<'h> {
     pub(crate) ledger: Ledger<'h>,
     pairs: OnceCell<Rc<BTreeMap<ChannelId, Paired>>>,
@@ -43,24 +44,24 @@ impl<'h> Narrator<'h> {
         Self { ledger: Ledger::new(history), pairs: OnceCell::new(), received: OnceCell::new() }
     }
 
-    /// The event at `position`, in words.
+    /// Returns a description of the event at `position`.
     pub fn event(&self, position: usize) -> Option<WitnessEvent> {
         (position < self.ledger.history.events.len()).then(|| self.ledger.line(position))
     }
 
-    /// All events, in words.
+    /// Returns a description of each event, in order.
     pub fn events(&self) -> impl Iterator<Item = WitnessEvent> {
         (0..self.ledger.history.events.len()).map(|position| self.ledger.line(position))
     }
 
-    /// The messages that a text speaks of, each once: by name or as `message 7 of orders`, in its order, and then those
-    /// that `entry 12 of orders` brought.
+    /// Returns the messages that `text` mentions, without duplicates. Messages mentioned by name or as `message 7 of
+    /// orders` come first, in text order. The messages of entries mentioned as `entry 12 of orders` follow.
     pub fn messages_in(&self, text: &str) -> Vec<MessageName> {
         let separates = |c: char| c.is_whitespace() || ",;:()".contains(c);
         let words: Vec<&str> =
             text.split(separates).map(|word| word.trim_end_matches('.')).filter(|word| !word.is_empty()).collect();
         let places = 0..words.len();
-        // Of an entry's messages, any may be meant, or none.
+        // Direct mentions come first, because the mention of an entry may refer to any of its messages, or to none.
         let named = places.clone().flat_map(|place| self.named_at(&words[place..]));
         let brought = places.flat_map(|place| self.brought_at(&words[place..]));
         let mut found: Vec<MessageName> = Vec::new();
@@ -72,7 +73,7 @@ impl<'h> Narrator<'h> {
         found
     }
 
-    /// The message that the first of these words names, or the first four together.
+    /// Parses a message reference at the start of `words`: a name, or `message N of QUEUE`.
     fn named_at(&self, words: &[&str]) -> Option<MessageName> {
         if let ["message", number, "of", queue, rest @ ..] = words
             && let Some((group, number)) = self.of_queue(number, queue, rest)
@@ -82,7 +83,7 @@ impl<'h> Narrator<'h> {
         self.message(words.first()?).ok()
     }
 
-    /// What the entry brought that these words begin with.
+    /// If `words` starts with `entry N of QUEUE`, returns the messages that this entry enqueued.
     fn brought_at(&self, words: &[&str]) -> Vec<MessageName> {
         let ["entry", index, "of", queue, rest @ ..] = words else { return Vec::new() };
         let term = match rest {
@@ -92,7 +93,8 @@ impl<'h> Narrator<'h> {
         self.of_queue(index, queue, rest).map(|(group, index)| self.carried(group, index, term)).unwrap_or_default()
     }
 
-    /// A queue that was declared anew counts anew. Which of its lives is meant, the next time in `rest` says.
+    /// Resolves `number` and `queue` to a group and an integer. A redeclared queue restarts its numbering, so the first
+    /// timestamp in `rest` selects the incarnation of the queue.
     fn of_queue(&self, number: &str, queue: &str, rest: &[&str]) -> Option<(GroupId, u64)> {
         let seconds = rest.windows(2).find_map(|pair| pair[0].parse::<f64>().ok().filter(|_| pair[1] == "s"));
         let events = &self.ledger.history.events;
@@ -101,7 +103,8 @@ impl<'h> Narrator<'h> {
         Some((self.group_of(queue, until)?, number.parse().ok()?))
     }
 
-    /// The only group that has had this name, or the last one that was opened before `until`.
+    /// Returns the Raft group of `queue`. If several groups have had that name, returns the last group opened before
+    /// `until`.
     fn group_of(&self, queue: &str, until: Option<Position>) -> Option<GroupId> {
         let is_it = |group: &GroupId| self.ledger.groups.get(group).is_some_and(|known| known == queue);
         let mut lives = self.ledger.groups.keys().copied().filter(is_it);
@@ -117,18 +120,18 @@ impl<'h> Narrator<'h> {
         Some(first)
     }
 
-    /// The name of a message that was published.
+    /// Returns the display name of a published message.
     pub(crate) fn name(&self, id: MessageId) -> MessageName {
         let first = MessageId { attempt: 1, ..id };
         MessageName { publisher: id.publisher, sequence: id.sequence, text: self.ledger.message(first) }
     }
 
-    /// `pub-1/417`.
+    /// Looks up a message by its name, such as `pub-1/417`.
     ///
     /// # Errors
-    /// Why no message of this run is called so.
+    /// Fails if the name is malformed or no such message was published in this run.
     pub fn message(&self, text: &str) -> Result<MessageName, String> {
-        let wrong = || format!("`{text}` is no message: write PUBLISHER/NUMBER, such as `pub-1/417`");
+        let wrong = || format!("`{text}` is not a message name: write PUBLISHER/NUMBER, such as `pub-1/417`");
         let (client, sequence) = text.rsplit_once('/').ok_or_else(wrong)?;
         let sequence: u64 = sequence.parse().map_err(|_| wrong())?;
         let clients = &self.ledger.history.clients;
@@ -158,7 +161,7 @@ impl<'h> Narrator<'h> {
     }
 }
 
-/// A message as people name it: all attempts to publish one sequence.
+/// The user-facing name of a message. It covers all attempts by one publisher to publish one sequence number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MessageName {
     pub publisher: ClientId,

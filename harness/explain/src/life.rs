@@ -1,4 +1,5 @@
-//! The life of one message: what its clients did and saw, which log entry carried it, what its queue did with it.
+//! The lifecycle of one message: its client events, the log entry that contained it, and its state changes in the
+//! queue.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,44 +17,46 @@ use warren_platform::{GroupId, LogIndex, NodeId, Observation, Reason, Term};
 
 use crate::{MessageName, Narrator, Received, replicas::Replica};
 
-/// An entry that is appended later than this after the confirm, in nanoseconds, is no better guess than any other.
+/// An entry appended more than this many nanoseconds after a confirm is not assumed to contain the confirmed message.
 const IN_HAND: u64 = 1_000_000_000;
 
-/// Everything that is known of one message.
+/// The recorded lifecycle of one message.
 pub struct Life {
     pub name: MessageName,
     pub queue: String,
     pub attempts: Vec<Try>,
-    /// Its number in the queue, if it can be told: that of the first one received, of what was confirmed if any was.
+    /// The message's number in the queue, if known. This is the number of the first received copy. Confirmed attempts
+    /// take precedence.
     pub number: Option<u64>,
     pub carrier: Carrier,
-    /// What each node did with that entry, by node.
+    /// The progress of the message's log entry on each node, in node order.
     pub replicas: Vec<Replica>,
-    /// What clients and the queue did with it, in order of time.
+    /// The client and queue events for this message, in time order.
     pub events: Vec<WitnessEvent>,
     pub deliveries: u64,
-    /// When its queue gave it up, and why.
+    /// When and why the queue dropped or dead-lettered the message.
     pub given_up: Option<(Nanos, Reason)>,
-    /// When its queue was done with it: it was acked, or has arrived where dead letters go.
+    /// When the queue removed the message, because it was acked or had reached the dead-letter queue.
     pub settled: Option<Nanos>,
-    /// From its publish to the last event here.
+    /// The time range from the first publish to the last of `events`.
     pub span: (Nanos, Nanos),
 }
 
-/// One attempt to publish it.
+/// One attempt to publish a message.
 pub struct Try {
     pub at: Nanos,
     pub through: Option<NodeId>,
     pub outcome: Option<(PublishOutcome, Nanos)>,
 }
 
-/// What is known of the log entry that carried a message.
+/// The result of looking up the log entry that contained a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Carrier {
     Entry(Entry),
-    /// It was confirmed, and whatever was appended from its publish on is known to have numbered others, or nothing.
+    /// The message was confirmed, but every entry appended since its publish is known to contain only other messages,
+    /// or none.
     Nothing,
-    /// Nothing tells.
+    /// The history does not identify the entry.
     Unknown,
 }
 
@@ -63,7 +66,7 @@ pub struct Entry {
     pub group: GroupId,
     pub index: LogIndex,
     pub term: Term,
-    /// Inferred from the time of the confirm, not from the message's number.
+    /// Whether the entry was inferred from the time of the confirm instead of from the message's number.
     pub guessed: bool,
 }
 
@@ -76,7 +79,7 @@ impl Carrier {
     }
 }
 
-/// An applied entry, and the numbers that it gave to messages, as far as they are known.
+/// An applied log entry and the numbers of the messages that it enqueued, as far as they are known.
 pub(super) struct Carried {
     pub(super) index: LogIndex,
     pub(super) term: Term,
@@ -84,7 +87,7 @@ pub(super) struct Carried {
 }
 
 impl Narrator<'_> {
-    /// The life of `name`, which [`Narrator::message`] has found.
+    /// Returns the lifecycle of the message `name`, which comes from [`Narrator::message`].
     pub fn life(&self, name: &MessageName) -> Life {
         let ledger = &self.ledger;
         let attempts: Vec<&Attempt> = ledger
@@ -92,7 +95,7 @@ impl Narrator<'_> {
             .iter()
             .filter(|attempt| (attempt.id.publisher, attempt.id.sequence) == (name.publisher, name.sequence))
             .collect();
-        // An exchange may have sent it to several queues: one that lost it has more to tell.
+        // An exchange may have routed the message to several queues. Prefer a queue that lost the message.
         let missing = |attempt: &&&Attempt| attempt.confirmed().is_some() && attempt.sightings.is_empty();
         let told = attempts.iter().find(missing).or(attempts.first()).map(|attempt| attempt.queue);
         let attempts: Vec<&Attempt> =
@@ -104,7 +107,8 @@ impl Narrator<'_> {
             let confirmed = attempts.iter().find_map(|attempt| attempt.confirmed());
             self.group_of(&queue, confirmed.or(attempts.first().map(|attempt| attempt.published)))
         });
-        // Each attempt may have become a message of its own; what was confirmed is what was promised.
+        // Each attempt may have enqueued a separate copy. Prefer confirmed attempts, because the broker guarantees only
+        // those.
         let (confirmed, others): (Vec<&Attempt>, _) =
             attempts.iter().copied().partition(|attempt| attempt.confirmed().is_some());
         let number =
@@ -114,7 +118,7 @@ impl Narrator<'_> {
             });
         let carrier = match (group, number) {
             (Some(group), Some(number)) => self.entry_of(group, number).map_or(Carrier::Unknown, Carrier::Entry),
-            // Received, and nobody knows as what.
+            // A client received the message, but its number in the queue is unknown.
             (Some(_), None) if !sightings.is_empty() => Carrier::Unknown,
             (Some(group), None) => {
                 let carriers: Vec<Carrier> =
@@ -163,7 +167,7 @@ impl Narrator<'_> {
         Life {
             name: name.clone(),
             queue,
-            // One that may come as a dead letter is an attempt for each queue on its way.
+            // A publish that can be dead-lettered is recorded as one attempt per queue on its route. List it only once.
             attempts: attempts
                 .chunk_by(|one, next| one.published == next.published)
                 .map(|one| self.attempt(one[0]))
@@ -198,22 +202,22 @@ impl Narrator<'_> {
         }
     }
 
-    /// What a client received, as its node knows it: what that sent to the channel under the same tag.
+    /// Returns the node's record of a delivery that a client received, matched by channel and delivery tag.
     fn given(&self, seen: &Sighting) -> Option<&Given> {
         let pairs = self.pairs.get_or_init(|| pairing::pair(&self.ledger));
         pairs.get(&seen.channel)?.sent.get(&seen.delivery.tag)
     }
 
-    /// The entry that gave the message its number.
+    /// Returns the log entry that enqueued message `number`.
     fn entry_of(&self, group: GroupId, number: u64) -> Option<Entry> {
         let carried = self.entries(group).into_iter().find(|entry| entry.numbers.contains(&number))?;
         Some(Entry { group, index: carried.index, term: carried.term, guessed: false })
     }
 
-    /// What the group's applied entries gave numbers to, in the order of the log.
+    /// Returns the group's applied entries in log order, each with the message numbers that it assigned.
     pub(super) fn entries(&self, group: GroupId) -> Vec<Carried> {
         let Some(tape) = self.ledger.tape().queues.get(&group) else { return Vec::new() };
-        // A tape that begins later leaves open which numbers were the first entry's.
+        // If the recording starts mid-log, the message numbers assigned by its first entry are unknown.
         let (mut before, mut last) = (tape.whole.then_some(0), 0);
         let mut entries = Vec::new();
         for fact in &tape.facts {
@@ -231,15 +235,16 @@ impl Narrator<'_> {
         entries
     }
 
-    /// The name of a message that has this number in its queue, if it was ever received, and as no other's.
+    /// Returns the name of the message with this number in its queue. Returns `None` unless clients received exactly
+    /// one message under that number.
     pub(super) fn numbered(&self, group: GroupId, number: u64) -> Option<MessageName> {
         let mut names = self.received().get(&(group, number))?.iter();
         let (Some(&(publisher, sequence)), None) = (names.next(), names.next()) else { return None };
         Some(self.name(MessageId { publisher, sequence, attempt: 1 }))
     }
 
-    /// The names of the messages that an entry brought, of those that were ever received. Without a term it must be
-    /// the only one that anybody had in that place.
+    /// Returns the names of the messages that a log entry enqueued and that a client received. If `term` is `None`, the
+    /// result is empty unless all entries ever appended at `index` have the same term.
     pub(super) fn carried(&self, group: GroupId, index: u64, term: Option<u64>) -> Vec<MessageName> {
         let stood = self.ledger.observations().filter_map(|(_, _, observation)| match *observation {
             Observation::Appended { group: of, index: at, term, .. } if of == group && at.0 == index => Some(term),
@@ -254,11 +259,12 @@ impl Narrator<'_> {
         entries.flat_map(|entry| entry.numbers).filter_map(|number| self.numbered(group, number)).collect()
     }
 
-    /// The entry of a message that was confirmed and never received, from the order of events.
+    /// Infers from the event order which log entry contained a message that was confirmed but never received.
     ///
-    /// A confirm follows from what its node applies: most likely the last entry with new messages before it carried
-    /// this one, if the node tells the truth. Else the message was confirmed before it was applied, or never was: the
-    /// first entry that anybody appended from its publish on. What is known to hold others' messages carried neither.
+    /// A correct node confirms a message after applying it. The best guess is therefore the last entry with new
+    /// messages that the node applied before the confirm. If there is no such entry, the message was confirmed early or
+    /// never applied, and the guess is the first entry that any node appended after the publish. Both guesses skip
+    /// entries known to contain only other messages.
     fn entry_of_confirmed(&self, group: GroupId, attempt: &Attempt) -> Carrier {
         let ledger = &self.ledger;
         let Some(confirmed) = attempt.confirmed() else { return Carrier::Unknown };
@@ -303,9 +309,13 @@ impl Narrator<'_> {
         }
     }
 
-    /// The entries that gave the attempt no number: appended before its publish; or applied, and all that they
-    /// numbered was received and was another, or no replica numbered anything. Another term's entry at the same place
-    /// is another entry. Where replicas are of different states, one's numbers tell nothing of another's.
+    /// Returns the log entries that cannot have enqueued `attempt`:
+    /// - entries appended before the publish;
+    /// - applied entries whose messages were all received and are all other messages;
+    /// - applied entries that enqueued nothing on any replica.
+    ///
+    /// An entry is identified by index and term. The last two cases require that the replicas agree on the state hash,
+    /// because message numbers of diverged replicas are not comparable.
     fn entries_of_others(&self, group: GroupId, attempt: &Attempt) -> BTreeSet<(LogIndex, Term)> {
         let message = (attempt.id.publisher, attempt.id.sequence);
         let received = self.received();
@@ -339,7 +349,8 @@ impl Narrator<'_> {
         others
     }
 
-    /// Whose message had which number in which queue, of those that were received: of one, unless replicas differ.
+    /// Returns the received messages, indexed by queue and message number. Each key has one message unless replicas
+    /// diverged.
     fn received(&self) -> &Received {
         self.received.get_or_init(|| {
             let ledger = &self.ledger;
@@ -354,7 +365,7 @@ impl Narrator<'_> {
         })
     }
 
-    /// The settle that its consumer sent for what it received.
+    /// Returns the position of the ack, nack or reject that the consumer sent for a delivery.
     fn settle_of(&self, seen: &Sighting) -> Option<Position> {
         let events = &self.ledger.history.events[seen.received..];
         let settles = |kind: &EventKind| match *kind {

@@ -1,4 +1,5 @@
-//! What each node did with one log entry: in memory, on disk, promised, committed, applied, and whether it came back.
+//! Tracks one log entry on each node: when it was appended, fsynced, acknowledged, committed and applied, and whether
+//! it survived a restart.
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
@@ -8,29 +9,30 @@ use warren_platform::{NodeId, Observation};
 
 use crate::{Narrator, life::Entry};
 
-/// One node and one entry of a queue's log.
+/// The progress of one entry of a queue's log on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replica {
     pub node: NodeId,
-    /// It led the queue when the entry was appended.
+    /// Whether this node was the queue's leader when the entry was appended.
     pub led: bool,
     pub appended: Option<Nanos>,
-    /// As far as the node itself believes.
+    /// When the node reported the entry as durable. The disk may still have lost it.
     pub durable: Option<Nanos>,
-    /// It told the leader that it has the entry.
+    /// When the node acknowledged the entry to the leader.
     pub promised: Option<Nanos>,
     pub committed: Option<Nanos>,
     pub applied: Option<Nanos>,
-    /// What became of the node, and of the entry there, later.
+    /// Later events that affected the node or its copy of the entry, such as crashes and log truncations.
     pub fates: Vec<(Nanos, String)>,
-    /// Its snapshot holds what the entry did.
+    /// Whether the node's snapshot includes the entry.
     covered: bool,
-    /// The entry is in its log no more: what it syncs, promises and applies under the index from now on is another.
+    /// Whether the entry is gone from the node's log. If so, later fsyncs, acknowledgements and applies at its index
+    /// refer to a different entry.
     lost: bool,
 }
 
 impl Narrator<'_> {
-    /// What each node did with `entry` from `since` on.
+    /// Returns the progress of `entry` on each node, starting at time `since`.
     pub(super) fn replicas(&self, entry: Entry, since: Nanos) -> Vec<Replica> {
         let ledger = &self.ledger;
         let new = |node: &NodeId| (*node, Replica::new(*node));
@@ -49,17 +51,17 @@ impl Narrator<'_> {
                 }
                 EventKind::SyncedDataLost { node } => {
                     if let Some(replica) = replicas.get_mut(node) {
-                        replica.fates.push((at, "lost what its disk had synced".to_owned()));
+                        replica.fates.push((at, "lost fsynced data".to_owned()));
                     }
                 }
                 EventKind::Observed { node, observation } => {
-                    // What stood in its place before is known to be another.
+                    // Events before `since` refer to a different entry at the same index.
                     if at < since && !matches!(observation, Observation::Appended { .. }) {
                         continue;
                     }
                     let Some(replica) = replicas.get_mut(node) else { continue };
                     replica.observe(at, &mut place, observation);
-                    // Who made it, appended it before anybody else could.
+                    // The leader that created the entry is the first node to append it.
                     if replica.appended == Some(at) {
                         leader.get_or_insert(*node);
                     }
@@ -69,7 +71,7 @@ impl Narrator<'_> {
         }
         for replica in replicas.values_mut() {
             replica.led = Some(replica.node) == leader;
-            // A leader has nobody to promise anything to; what it promises later is another leader's matter.
+            // A leader does not acknowledge its own entries. Any acknowledgement from this node went to a later leader.
             if replica.led {
                 replica.promised = None;
             }
@@ -78,12 +80,12 @@ impl Narrator<'_> {
     }
 }
 
-/// An entry's place in its queue's log.
+/// The log position of the tracked entry.
 struct Place {
     entry: Entry,
-    /// The entry's hash, once somebody appended it: to notice when another takes its place.
+    /// The entry's hash, once a node has appended it. Used to detect that a different entry has replaced it.
     contents: Option<u64>,
-    /// What was applied there is of another term.
+    /// Whether the entry applied at this index has a different term than the tracked entry.
     anothers: bool,
 }
 
@@ -113,7 +115,7 @@ impl Replica {
                 }
                 self.lost = term != entry.term || place.contents != Some(hash);
                 if place.contents.is_none() {
-                    // Whatever was there before the entry is no part of its story.
+                    // Ignore entries that occupied this index before the tracked entry.
                     return;
                 }
                 if self.appended.is_none() && !self.lost {
@@ -128,7 +130,7 @@ impl Replica {
                 if group == entry.group && index < entry.index && self.has() =>
             {
                 self.lost = true;
-                self.fates.push((at, format!("cut its log back to {} for the leader of term {}", index.0, term.0)));
+                self.fates.push((at, format!("truncated its log at {} for the leader of term {}", index.0, term.0)));
             }
             Observation::Persisted { group, last } if covers(group, last) && self.has() => {
                 self.durable.get_or_insert(at);
@@ -147,10 +149,10 @@ impl Replica {
             Observation::SnapshotInstalled { group, index, .. } if covers(group, index) => {
                 let before = (self.lost, self.covered);
                 (self.lost, self.covered) = (place.anothers, !place.anothers);
-                // Later ones tell nothing new.
+                // Record a snapshot only if it changes the entry's status on this node.
                 if before != (self.lost, self.covered) {
-                    let what = if place.anothers { "has another in its place" } else { "covers it" };
-                    self.fates.push((at, format!("took a snapshot that {what} (up to {})", index.0)));
+                    let what = if place.anothers { "has another entry in its place" } else { "covers it" };
+                    self.fates.push((at, format!("installed a snapshot that {what} (up to {})", index.0)));
                 }
             }
             Observation::Recovered(ref state)
@@ -179,7 +181,8 @@ impl Replica {
         self.appended.is_some() && !self.lost
     }
 
-    /// A life after the first few fates is another story.
+    /// Returns whether few enough events are recorded to add another. Later events are unlikely to be relevant to the
+    /// entry.
     fn knows_nothing_else(&self) -> bool {
         self.fates.len() < 6
     }

@@ -1,4 +1,4 @@
-//! The violation of one invariant, in prose.
+//! Explains an invariant violation in prose.
 
 use std::collections::BTreeSet;
 
@@ -15,31 +15,32 @@ use ferret_reports::{FaultRecord, InvariantResult, RunRecord};
 
 use crate::{Life, MessageName, Narrator, life::Carrier};
 
-/// Messages told of, at most.
+/// Maximum number of messages described in one explanation.
 const MESSAGES_MAX: usize = 3;
-/// A fault matters to what happens within so long after it: time for an election.
+/// How long after its end a fault still counts as relevant, in nanoseconds. This allows time for an election.
 const AFTERMATH: u64 = 5_000_000_000;
 
-/// What a run's failure was.
+/// The explanation of a run's failure.
 pub struct Story {
-    /// What broke, in a sentence.
+    /// A short summary of the failure.
     pub headline: String,
-    /// Sentences that tell how.
+    /// Sentences that explain how the failure happened.
     pub prose: Vec<String>,
-    /// Faults that were under way, or just over.
+    /// The faults that were active at the time or had just ended.
     pub faults: Vec<FaultRecord>,
     /// The broken invariant with its witness.
     pub broken: Option<InvariantResult>,
     /// The other invariants that were violated.
     pub also: Vec<String>,
-    /// The same, each with its sentence.
+    /// The other violated invariants, each formatted with its explanation.
     pub also_explained: Vec<String>,
-    /// The messages that it is about.
+    /// The lifecycles of the messages involved.
     pub lives: Vec<Life>,
 }
 
 impl Story {
-    /// The story of `record`'s first violation of what its scenario asks for; of `message`, if one is named.
+    /// Explains `message` if it is given. Otherwise explains the first violation in `record` of an invariant that the
+    /// scenario requires.
     pub fn of(narrator: &Narrator<'_>, record: &RunRecord, message: Option<&MessageName>) -> Self {
         let mut others: Vec<_> = record.violated().collect();
         let broken = (!others.is_empty()).then(|| others.remove(to_tell(&others)).clone());
@@ -62,14 +63,15 @@ impl Story {
         if let (true, Some(result)) = (lives.is_empty(), &broken)
             && !result.name.starts_with("app-")
         {
-            // Where it speaks of a publisher, no other's message is of interest.
+            // If the witness mentions publishers, consider only their messages.
             let publishers = publishers_of(narrator, result);
             let (before, whose) = match publishers.iter().map(|(_, at)| *at).max() {
-                Some(at) => (Some(at), "of its publisher's that was confirmed until then"),
+                Some(at) => (Some(at), "confirmed to its publisher by then"),
                 None => (faults.first().and_then(|fault| fault.began_ns), "confirmed before the fault"),
             };
             let publishers: Vec<ClientId> = publishers.into_iter().map(|(client, _)| client).collect();
-            // What is told of the metadata, or of consumers and nodes that answer nobody, is about no message.
+            // Violations in the metadata group, and liveness violations of consumers or nodes, involve no particular
+            // message.
             let of_metadata = narrator.ledger.groups_in(&text_of(result)).into_iter().eq([METADATA]);
             let about_none = publishers.is_empty() && (of_metadata || result.name == Invariant::Liveness.name());
             let queues = queues_of(narrator, result);
@@ -107,8 +109,8 @@ impl Story {
     }
 }
 
-/// Which of the violations to tell of: the first. But a cluster that does not work at the end says little of why, if
-/// another promise was broken before.
+/// Returns the index of the violation to explain, normally the first. If the first is a liveness violation, returns the
+/// earliest violation of a required invariant, which is more likely to show the cause.
 fn to_tell(violated: &[&InvariantResult]) -> usize {
     if violated[0].name != Invariant::Liveness.name() {
         return 0;
@@ -117,7 +119,7 @@ fn to_tell(violated: &[&InvariantResult]) -> usize {
     required.min_by_key(|&place| violated[place].broken_ns()).unwrap_or(0)
 }
 
-/// The messages that the explanation and the witness speak of.
+/// Returns the messages mentioned in the explanation and the witness.
 fn messages_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<MessageName> {
     let mut text = result.explanation.clone().unwrap_or_default();
     for event in &result.witness {
@@ -127,7 +129,7 @@ fn messages_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<Message
     narrator.messages_in(&text)
 }
 
-/// The publishers that the witness speaks of, each with the time of its last event there.
+/// Returns the publishers that appear in the witness, each with the time of its last witness event.
 fn publishers_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<(ClientId, u64)> {
     let known = narrator.ledger.history.clients.iter().enumerate();
     let clients = known.filter_map(|(index, name)| {
@@ -138,7 +140,7 @@ fn publishers_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<(Clie
     clients.filter(|(client, _)| attempts.iter().any(|attempt| attempt.id.publisher == *client)).collect()
 }
 
-/// The queues that the witness names.
+/// Returns the queues mentioned in the explanation and the witness.
 fn queues_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<QueueId> {
     let text = text_of(result);
     let words: Vec<&str> = text.split(|c: char| c.is_whitespace() || ",;:()".contains(c)).collect();
@@ -146,8 +148,9 @@ fn queues_of(narrator: &Narrator<'_>, result: &InvariantResult) -> Vec<QueueId> 
     known.filter(|(_, name)| words.contains(&name.as_str())).map(|(queue, _)| queue).collect()
 }
 
-/// The nodes and clients that the witness is about, or those of a message: its publisher, the nodes that took it, and
-/// those whose replicas had a fate of their own.
+/// Returns the nodes and clients involved in the failure. These are the ones named in the witness and, for each
+/// message, its publisher, the nodes it was published through, the leader, and the replicas with later events such as a
+/// crash.
 fn parties(narrator: &Narrator<'_>, broken: Option<&InvariantResult>, lives: &[Life]) -> BTreeSet<Victim> {
     let mut parties = broken.map(|result| narrator.ledger.named_in(&text_of(result))).unwrap_or_default();
     for life in lives {
@@ -159,7 +162,7 @@ fn parties(narrator: &Narrator<'_>, broken: Option<&InvariantResult>, lives: &[L
     parties
 }
 
-/// Whether the fault, the `index`-th of its run, may have harmed any of them.
+/// Returns whether fault number `index` of the run may have affected any of `parties`.
 fn touched(narrator: &Narrator<'_>, index: u32, fault: &FaultRecord, parties: &BTreeSet<Victim>) -> bool {
     let windows = narrator.ledger.faults.iter().filter(|window| window.fault == index);
     let mut victims: Vec<Victim> = windows.flat_map(|window| window.victims.iter().copied()).collect();
@@ -168,7 +171,7 @@ fn touched(narrator: &Narrator<'_>, index: u32, fault: &FaultRecord, parties: &B
     concerns(&victims, parties)
 }
 
-/// All that the explanation and the witness say, but for the faults.
+/// Returns the explanation and the witness events as one string, without the fault events.
 fn text_of(result: &InvariantResult) -> String {
     let mut text = result.explanation.clone().unwrap_or_default();
     for event in result.deeds() {
@@ -177,7 +180,7 @@ fn text_of(result: &InvariantResult) -> String {
     text
 }
 
-/// The message whose confirm was the last before `at`; of these publishers and queues, if there are any.
+/// Returns the last message confirmed at or before `at`. Non-empty `publishers` and `queues` restrict the search.
 fn last_confirmed(
     narrator: &Narrator<'_>,
     at: u64,
@@ -192,7 +195,7 @@ fn last_confirmed(
     Some(narrator.name(last.1))
 }
 
-/// From the first event of the messages, or of the witness, to the last.
+/// Returns the time range that covers all events of the messages and of the witness.
 fn span(lives: &[Life], broken: Option<&InvariantResult>) -> Option<(u64, u64)> {
     let of_lives = lives.iter().flat_map(|life| [life.span.0.0, life.span.1.0]);
     let witness = broken.into_iter().flat_map(InvariantResult::deeds);
@@ -205,7 +208,7 @@ fn matters(fault: &FaultRecord, (first, last): (u64, u64)) -> bool {
     fault.began_ns.is_some_and(|began| began <= last && ended >= first)
 }
 
-/// The life of a message in a few sentences.
+/// Describes the lifecycle of a message in a few sentences.
 fn told(narrator: &Narrator<'_>, life: &Life) -> String {
     let ledger = &narrator.ledger;
     let at = |time: Nanos| seconds(time.0);
@@ -215,7 +218,7 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
         let what = if number == 0 {
             format!("{} was published to {}", life.name, life.queue)
         } else {
-            "It was tried again".into()
+            "It was retried".into()
         };
         let outcome = match attempt.outcome {
             Some((PublishOutcome::Confirmed, told)) => format!(", and confirmed at {}", at(told)),
@@ -225,7 +228,7 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
             Some((PublishOutcome::Unknown, told)) => {
                 format!("; the attempt ended at {} without a confirm", at(told))
             }
-            None => "; no answer ever came".to_owned(),
+            None => "; the broker never replied".to_owned(),
         };
         sentences.push(format!("{what}{through} at {}{outcome}", at(attempt.at)));
     }
@@ -244,12 +247,9 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
             .collect();
         sentences.push(match durable.len() {
             0 => "No node ever had it on disk".to_owned(),
-            count => format!(
-                "{} of {} nodes believed it to be on their disks: {}",
-                count,
-                life.replicas.len(),
-                durable.join(", ")
-            ),
+            count => {
+                format!("{} of {} nodes reported it as durable: {}", count, life.replicas.len(), durable.join(", "))
+            }
         });
         let fates = life.replicas.iter().flat_map(|one| one.fates.iter().map(|(time, fate)| (*time, one.node, fate)));
         let mut gone: Vec<_> =
@@ -259,24 +259,29 @@ fn told(narrator: &Narrator<'_>, life: &Life) -> String {
     }
     if life.carrier == Carrier::Nothing {
         let queue = &life.queue;
-        sentences.push(format!("As far as the order of events shows, no entry of the log of {queue} gave it a number"));
+        sentences.push(format!("As far as the order of events shows, no entry of the log of {queue} enqueued it"));
     }
     sentences.push(match life.deliveries {
-        0 => "Nobody ever received it".to_owned(),
+        0 => "No client ever received it".to_owned(),
         1 => "It was received once".to_owned(),
         count => format!("It was received {count} times"),
     });
     if let Some((given_up, reason)) = life.given_up {
-        sentences.push(format!("{} gave it up at {} because {}", life.queue, at(given_up), why(reason)));
+        sentences.push(format!(
+            "{} dropped or dead-lettered it at {} because {}",
+            life.queue,
+            at(given_up),
+            why(reason)
+        ));
     }
     match (life.settled, life.given_up) {
         (Some(settled), None) => sentences.push(format!("Its settle committed at {}", at(settled))),
         (Some(settled), Some((given_up, _))) if settled > given_up => {
-            sentences.push(format!("It was where dead letters go at {}", at(settled)));
+            sentences.push(format!("It reached the dead-letter queue at {}", at(settled)));
         }
-        (None, Some(_)) => sentences.push("It never arrived where dead letters go".to_owned()),
+        (None, Some(_)) => sentences.push("It never reached the dead-letter queue".to_owned()),
         (None, None) if life.deliveries > 0 && ledger.observations().next().is_some() => {
-            sentences.push("No settle of it ever committed".to_owned())
+            sentences.push("No ack or reject for it was ever committed".to_owned())
         }
         _ => {}
     }
@@ -289,7 +294,7 @@ fn fault_told(fault: &FaultRecord) -> String {
     format!("Fault: {}, from {began}{ended}: {}.", fault.description, fault.effect)
 }
 
-/// A result by its name and its sentence.
+/// Formats an invariant result as `name: explanation`.
 fn named(result: &InvariantResult) -> String {
     let how = result.explanation.as_deref().map(|sentence| format!(": {sentence}"));
     format!("{}{}", result.name, how.unwrap_or_default())

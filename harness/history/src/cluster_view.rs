@@ -1,17 +1,19 @@
-//! Who leads what, and who votes in it, as the nodes themselves tell it: what `leader:Q` and its like are resolved
-//! against.
+//! Tracks the leader and members of each Raft group, as the nodes report them. Targets such as `leader:Q` are resolved
+//! against this view.
 
 use std::collections::BTreeMap;
 
 use warren_platform::{GroupId, GroupMembers, LogIndex, NodeId, Observation, Term};
 
-/// The cluster as an all-seeing observer knows it.
+/// The leaders and members of all Raft groups, merged from the reports of all nodes.
 #[derive(Default)]
 pub struct ClusterView {
     groups: BTreeMap<String, GroupId>,
-    /// The newest leader of each group, until it steps down or its node goes down.
+    /// Each group's leader with the highest term. The entry is removed when the leader steps down or its node goes
+    /// down.
     leaders: BTreeMap<GroupId, (Term, NodeId)>,
-    /// The newest members of each group that any replica counts by: the index from which on, voters, learners.
+    /// Each group's newest membership on any replica: the log index at which it takes effect, the voters and the
+    /// learners.
     members: BTreeMap<GroupId, (LogIndex, [Vec<NodeId>; 2])>,
 }
 
@@ -40,7 +42,7 @@ impl ClusterView {
         }
     }
 
-    /// Takes over what an operator was told of every group.
+    /// Updates leaders and members from the reply to an admin status request.
     pub fn told(&mut self, groups: &[GroupMembers]) {
         for GroupMembers { queue, leader, term, members } in groups {
             let next = GroupId(GroupId::META.0 + 1 + self.groups.len() as u64);
@@ -59,12 +61,12 @@ impl ClusterView {
         self.leaders.retain(|_, (_, leader)| *leader != node);
     }
 
-    /// Who votes in the queue called `name`, and who follows it without a vote; `None` before it is declared.
+    /// Returns the voters and the learners of queue `name`, or `None` before the queue is declared.
     pub fn members(&self, name: &str) -> Option<[Vec<NodeId>; 2]> {
         self.members.get(self.groups.get(name)?).map(|(_, members)| members.clone())
     }
 
-    /// The cluster's members, sorted; `None` before any node has told of them.
+    /// Returns the cluster's members, sorted, or `None` before any node has reported them.
     pub fn cluster(&self) -> Option<Vec<NodeId>> {
         let (_, [voters, learners]) = self.members.get(&GroupId::META)?;
         let mut nodes: Vec<NodeId> = voters.iter().chain(learners).copied().collect();
@@ -72,12 +74,12 @@ impl ClusterView {
         Some(nodes)
     }
 
-    /// The names of all queues.
+    /// Returns the names of all queues.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         self.groups.iter().filter(|(_, group)| **group != GroupId::META).map(|(name, _)| name.as_str())
     }
 
-    /// The leader of the queue called `name`, if there is one now.
+    /// Returns the current leader of queue `name`, if any.
     pub fn leader(&self, name: &str) -> Option<NodeId> {
         self.leaders.get(self.groups.get(name)?).map(|(_, leader)| *leader)
     }

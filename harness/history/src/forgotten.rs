@@ -1,4 +1,4 @@
-//! What is left of the events that a long run has judged on its way and let go of.
+//! A summary of the events that a long run has already checked and then pruned from memory.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -8,48 +8,50 @@ use warren_platform::GroupId;
 
 use super::{ChannelId, ClientId, MessageId, Nanos};
 
-/// The default is that of a whole history.
+/// A summary of the events pruned from a history. The default value means that the history is complete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Forgotten {
-    /// How many events are missing.
+    /// The number of pruned events.
     pub events: u64,
-    /// None is missing from this time on.
+    /// No event at or after this time has been pruned.
     pub until: Nanos,
-    /// Why nothing was forgotten, the last time that this was so.
+    /// The reason why pruning was last refused.
     pub objection: Option<String>,
-    /// The end of the gaps as a position among the events that are left. All before it have been judged.
+    /// The index in the retained events that follows the last pruned event. All earlier events have been checked.
     pub gaps_end: usize,
-    /// Messages that are missing, by their numbers in their queues and by their publishers' names for them.
+    /// The pruned messages, by their number in each queue. `sequences` lists them by publisher, attempt and sequence
+    /// number.
     pub numbers: BTreeMap<GroupId, RangeSet<u64>>,
     pub sequences: BTreeMap<(ClientId, u32), RangeSet<u64>>,
-    /// The delivery tags that they had on channels which live on.
+    /// The delivery tags of pruned messages, for channels that are still open.
     pub tags: BTreeMap<ChannelId, RangeSet<u64>>,
-    /// When one of them was seen again, if that event is gone too.
+    /// The time at which a pruned message reappeared, if that event has been pruned too.
     pub came_back: Option<Nanos>,
-    /// How many copies of them queues had.
+    /// The number of copies of the pruned messages across all queues.
     pub copies: u64,
-    /// What each invariant had checked, less what it checks of the events that are left.
+    /// For each invariant, the number of items checked so far, minus those that it checks again in the retained events.
     pub checked: BTreeMap<&'static str, i64>,
     pub allowed: Allowed,
-    /// Invariants that were found violated.
+    /// The invariant violations found so far.
     pub violated: Vec<InvariantResult>,
     pub overview: Overview,
 }
 
-/// What the page shows in place of the events.
+/// Aggregates that the report page shows in place of the pruned events.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overview {
-    /// What publishers met.
+    /// The quality of service that publishers experienced.
     pub service: Service,
-    /// For each bucket of the record: how long deliveries took, and the most messages that each queue had.
+    /// Delivery latency for each time bucket of the run record. `depths` holds each queue's peak depth for the same
+    /// buckets.
     pub deliveries: Vec<Option<Quantiles>>,
     pub depths: BTreeMap<GroupId, Vec<u64>>,
 }
 
-/// How often something happened that is worth a remark.
+/// Counts of anomalies that are not violations but are worth reporting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowed {
-    /// Deliveries of publishes whose outcome was unknown, and of refused ones.
+    /// Deliveries of messages whose publish outcome was unknown. `refused` counts deliveries of refused publishes.
     pub unknown: u64,
     pub refused: u64,
     /// Deliveries of a message that another client still held.
@@ -65,18 +67,19 @@ impl Forgotten {
         self.sequences.get(&(id.publisher, id.attempt)).is_some_and(|sequences| sequences.contains(&id.sequence))
     }
 
-    /// The first attempt to publish the same that came later and is forgotten, so that somebody has received it.
+    /// Returns the first pruned attempt to publish the same sequence number, from attempt `id.attempt` on. A pruned
+    /// attempt is known to have been delivered.
     pub fn retry_of(&self, id: MessageId) -> Option<u32> {
         let mut later = self.sequences.range((id.publisher, id.attempt)..=(id.publisher, u32::MAX));
         later.find(|(_, sequences)| sequences.contains(&id.sequence)).map(|((_, attempt), _)| *attempt)
     }
 
-    /// The queue's numbers above `after` and up to `last` that are not forgotten.
+    /// Returns the queue's message numbers in `(after, last]` that have not been pruned.
     pub fn left(&self, group: GroupId, after: u64, last: u64) -> impl Iterator<Item = u64> + use<> {
         self.spans_left(group, after, last).flatten()
     }
 
-    /// How many those are.
+    /// Counts the queue's message numbers in `(after, last]` that have not been pruned.
     pub fn count_left(&self, group: GroupId, after: u64, last: u64) -> u64 {
         self.spans_left(group, after, last).map(|span| span.end - span.start).sum()
     }

@@ -1,7 +1,7 @@
-//! What happened, as seen at the client boundary and inside the brokers, in virtual time.
+//! The history of a run: the events seen by clients and observed inside the brokers, in virtual time.
 //!
-//! The order of events in a history is the order in which they happened; the simulation is single-threaded, so it is
-//! total. Checkers need nothing else.
+//! Events are listed in the order in which they happened. The order is total because the simulation is single-threaded.
+//! The history is the only input of the checkers.
 
 mod cluster_view;
 mod forgotten;
@@ -21,25 +21,26 @@ pub use self::{
     spool::Spool,
 };
 
-/// Virtual nanoseconds since the start of the simulation; in what a run leaves, since the beginning of its load.
+/// Virtual nanoseconds since the start of the simulation. In a run's output, time is counted from the start of the load
+/// instead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Nanos(pub u64);
 
 impl Nanos {
-    /// The same time counted from `zero`; what was before it counts as that moment.
+    /// Returns this time relative to `zero`. Earlier times become 0.
     #[must_use]
     pub fn since(self, zero: Self) -> Self {
         Self(self.0.saturating_sub(zero.0))
     }
 
-    /// In virtual seconds.
-    #[expect(clippy::cast_precision_loss, reason = "for people; virtual time stays far below 2^53 ns")]
+    /// Returns the time in seconds.
+    #[expect(clippy::cast_precision_loss, reason = "for display only; virtual time stays far below 2^53 ns")]
     pub fn seconds(self) -> f64 {
         self.0 as f64 / 1e9
     }
 }
 
-/// A duration in nanoseconds; one that is too long for them, which no run comes to, is the longest.
+/// Converts a duration to nanoseconds, saturating at `u64::MAX`.
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -56,69 +57,69 @@ pub struct QueueId(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ExchangeId(pub u32);
 
-/// A change of queues, exchanges or bindings that a client asked for: a number of the run's own.
+/// Identifies a client's request to change a queue, exchange or binding. Unique within a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChangeId(pub u32);
 
-/// What a queue was declared to do by itself with messages and consumers.
+/// The declared behaviour of a queue: TTL, limits, dead-lettering, priorities and single active consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct QueueRules {
-    /// Messages are given up after so many milliseconds.
+    /// The message TTL in milliseconds.
     pub ttl_ms: Option<u64>,
-    /// How many messages may be ready; one too many costs the oldest its place, or is refused.
+    /// The maximum number of ready messages. On overflow, the queue drops the oldest message or refuses the new one.
     pub length_max: Option<u64>,
-    /// The same in bytes.
+    /// The maximum total size of ready messages, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bytes_max: Option<u64>,
     pub refuses: bool,
-    /// What is refused is a dead letter too (`reject-publish-dlx`).
+    /// Whether publishes refused on overflow are also dead-lettered (`reject-publish-dlx`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub forwards_refused: bool,
-    /// A message that was put back more often is given up.
+    /// A message that is requeued more often than this is dropped or dead-lettered.
     pub delivery_limit: Option<u32>,
-    /// Where messages go that were given up.
+    /// The queue that receives this queue's dead letters.
     pub dead_letters: Option<QueueId>,
-    /// The exchange through which they get there, and the key that they have from then on.
+    /// The dead-letter exchange. `letter_key` is the dead-letter routing key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub letter_exchange: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub letter_key: Option<String>,
-    /// Where some of them may go, if that exchange does not take all of them to one place.
+    /// Other queues that may receive dead letters, if the dead-letter exchange does not route them all to one queue.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub letters_also: Vec<QueueId>,
-    /// The highest priority.
+    /// The highest message priority that the queue supports.
     pub priorities: u8,
-    /// One consumer is served at a time.
+    /// Whether the queue delivers to only one consumer at a time (single active consumer).
     pub single_active: bool,
-    /// A policy says so, where one can, and not the queue's declaration.
+    /// Whether these rules are set through a policy, where possible, instead of through queue arguments.
     pub by_policy: bool,
 }
 
 impl QueueRules {
-    /// Its `x-overflow`, unless that is the default.
+    /// Returns the queue's `x-overflow` value, or `None` for the default.
     pub fn overflow(&self) -> Option<&'static str> {
         self.refuses.then_some(if self.forwards_refused { "reject-publish-dlx" } else { "reject-publish" })
     }
 
-    /// The queues that may get what was given up.
+    /// Returns all queues that may receive this queue's dead letters.
     pub fn letter_queues(&self) -> impl Iterator<Item = QueueId> {
         self.dead_letters.into_iter().chain(self.letters_also.iter().copied())
     }
 
-    /// Whether a message can leave the queue without anybody's having asked for it or seen it. Where there is a limit
-    /// to how often it may come back, each time may have been on its way to somebody who was gone.
+    /// Returns whether the queue can drop a message that no client has received. A delivery limit allows this too,
+    /// because every delivery may have gone to a consumer that had already disconnected.
     pub fn drop_unseen(&self) -> bool {
         let has_limit = self.length_max.is_some() || self.bytes_max.is_some();
         self.ttl_ms.is_some() || self.delivery_limit.is_some() || has_limit && !self.refuses
     }
 }
 
-/// One life of one AMQP channel, unique in the run. A reconnect opens a new one.
+/// Identifies an AMQP channel, uniquely within the run. A reconnect opens a channel with a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChannelId(pub u32);
 
-/// A message's identity. Retrying an unknown outcome is a new attempt of the same sequence.
+/// Identifies a message. A retry after an unknown outcome has the same `sequence` and a new `attempt`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MessageId {
     pub publisher: ClientId,
@@ -132,18 +133,18 @@ pub struct Event {
     pub kind: EventKind,
 }
 
-/// The connection that a new channel is on.
+/// Whether a channel was opened on a new connection or an existing one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Connection {
     #[default]
     New,
-    /// That of the client's channel before.
+    /// The connection of the client's previous channel.
     Kept,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum EventKind {
-    /// A client has a new channel, through `node`.
+    /// A client opened a channel to `node`.
     ChannelOpened {
         client: ClientId,
         channel: ChannelId,
@@ -151,30 +152,30 @@ pub enum EventKind {
         #[serde(default)]
         connection: Connection,
     },
-    /// The broker asks the channel's publisher to hold back (`connection.blocked`), or lets it on.
+    /// The broker blocked the channel's publisher (`connection.blocked`).
     Blocked {
         channel: ChannelId,
     },
     Unblocked {
         channel: ChannelId,
     },
-    /// The channel is gone, for whatever reason.
+    /// The channel was closed or lost, for any reason.
     ChannelLost {
         channel: ChannelId,
         reason: String,
     },
-    /// A publish was handed to the socket.
+    /// A publish was written to the socket.
     Publish {
         message: MessageId,
         queue: QueueId,
         channel: ChannelId,
     },
-    /// What became of a publish, as far as its publisher will ever know.
+    /// The final outcome of a publish, as seen by the publisher.
     PublishOutcome {
         message: MessageId,
         outcome: PublishOutcome,
     },
-    /// The channel's publisher heard of a publish that it had not open.
+    /// The channel's publisher received a confirm, nack or return that matches no outstanding publish.
     Stray {
         channel: ChannelId,
         what: Stray,
@@ -191,8 +192,8 @@ pub enum EventKind {
         queue: QueueId,
         delivery: Delivery,
     },
-    /// `basic.get` was sent; the reply is the next [`EventKind::GetReply`] of the channel. A channel has at most one
-    /// get under way; one that is lost before the reply has an unknown outcome.
+    /// `basic.get` was sent. The reply is the channel's next [`EventKind::GetReply`]. A channel has at most one get in
+    /// flight. If the channel is lost before the reply, the outcome is unknown.
     Get {
         channel: ChannelId,
         queue: QueueId,
@@ -203,25 +204,26 @@ pub enum EventKind {
         queue: QueueId,
         delivery: Option<Delivery>,
     },
-    /// A settle was handed to the socket. It has no reply.
+    /// An ack, nack or reject was written to the socket. The broker does not reply to these.
     Settle {
         channel: ChannelId,
         tag: u64,
         settle: Settle,
     },
-    /// A fault of the timeline began, index into [`History::faults`].
+    /// A fault of the timeline began. `fault` is an index into [`History::faults`].
     FaultBegan {
         fault: u32,
     },
     FaultEnded {
         fault: u32,
     },
-    /// The fault that has just begun may harm this node or client. What no fault names, none explains.
+    /// The fault that just began may affect this node or client. A fault explains failures only of the victims that it
+    /// lists.
     FaultHits {
         fault: u32,
         victim: Victim,
     },
-    /// A node's process started, ended by a kill, or lost power.
+    /// A node's process started.
     NodeUp {
         node: NodeId,
     },
@@ -229,17 +231,16 @@ pub enum EventKind {
         node: NodeId,
         how: NodeDown,
     },
-    /// A fault took from the node's disk what had been synced there (a new disk, bit rot, a misdirected write): no
-    /// promise of the node from before counts any more.
+    /// A fault destroyed fsynced data on the node's disk (disk replacement, bit rot or a misdirected write). The node's
+    /// earlier durability guarantees no longer apply.
     SyncedDataLost {
         node: NodeId,
     },
-    /// From now on a fault keeps the node from counting time as it should: its process is held or polled slowly, or its
-    /// clock runs slow or stands. What it does after a while, it does late.
+    /// A fault now delays the node's timers: its process is paused or slowed, or its clock is slow or frozen.
     Slowed {
         node: NodeId,
     },
-    /// The node counts time again.
+    /// The node's timers run at normal speed again.
     UpToSpeed {
         node: NodeId,
     },
@@ -247,42 +248,44 @@ pub enum EventKind {
         node: NodeId,
         observation: Observation,
     },
-    /// The phases of a run.
+    /// The load phase of the run ended.
     LoadStopped,
     Healed,
-    /// The final emptying of all queues begins. Drain clients are ordinary clients that never publish.
-    /// The final drain goes round the nodes, for the first time or again.
+    /// A round of the final drain began. Each round empties all queues through each node in turn. Drain clients are
+    /// ordinary clients that never publish.
     DrainBegan,
-    /// `complete`: every queue was found empty, through every node, with every node up.
+    /// The final drain ended. `complete` means that all nodes were up and every queue was found empty through every
+    /// node.
     DrainEnded {
         complete: bool,
         reason: String,
     },
-    /// The history ends here: since the event before, nothing happened.
+    /// Marks the end time of the history. Nothing has happened since the previous event.
     Ended,
-    /// How the publish right behind it is routed, where that is not by the default exchange and mandatory.
+    /// The routing of the publish that immediately follows. Omitted for a mandatory publish to the default exchange.
     Routed {
         message: MessageId,
         exchange: Option<ExchangeId>,
         mandatory: bool,
     },
-    /// A client asks for a change. Recorded only where the scenario lets anybody rely on what others declare.
+    /// A client requested a topology change. Recorded only if the scenario lets clients rely on each other's
+    /// declarations.
     ChangeAsked {
         id: ChangeId,
         client: ClientId,
         change: Change,
     },
-    /// How it went, as far as its client will ever know.
+    /// The final outcome of a topology change, as seen by the client that requested it.
     ChangeAnswered {
         id: ChangeId,
         outcome: ChangeOutcome,
     },
-    /// The broker says that the channel's consumer of the queue is attached.
+    /// The broker confirmed the channel's subscription to the queue.
     Subscribed {
         channel: ChannelId,
         queue: QueueId,
     },
-    /// The client closed its connection in order, and the broker agreed: what it had acked before stays acked.
+    /// The client completed the connection close handshake, so its earlier acks are final.
     ClosedInOrder {
         channel: ChannelId,
     },
@@ -291,47 +294,47 @@ pub enum EventKind {
         channel: ChannelId,
         queue: QueueId,
     },
-    /// The consumer of the queue is no more, by its own wish or the broker's. Whatever it was sent has arrived.
+    /// The client or the broker cancelled the consumer of the queue. All deliveries sent to the consumer have arrived.
     Unsubscribed {
         channel: ChannelId,
         queue: QueueId,
     },
-    /// What the channel has just received came as a dead letter: `from` that queue, for this reason, and so many times
-    /// by now.
+    /// The message that the channel just received was dead-lettered from the queue `from` for `reason`, `count` times
+    /// so far.
     CameDead {
         channel: ChannelId,
         from: QueueId,
         reason: Reason,
         count: u32,
     },
-    /// An operator who asked for it was told that the node votes in the queue from now on, or no more.
+    /// The broker confirmed an operator's request to add or remove the node as a voter of the queue.
     VoterChanged {
         queue: QueueId,
         node: NodeId,
         votes: bool,
     },
-    /// The node is asked to end, as an init system does it.
+    /// The node was signalled to shut down gracefully, as by an init system.
     AskedToStop {
         node: NodeId,
         fault: u32,
     },
-    /// All consumers of the channel have this prefetch together (`basic.qos` with `global`); 0 is unlimited.
+    /// The channel's consumers share this prefetch limit (`basic.qos` with `global`). 0 is unlimited.
     SharedPrefetch {
         channel: ChannelId,
         prefetch: u16,
     },
-    /// All consumers of the channel ask for this priority (`x-priority`), which is not 0.
+    /// All consumers of the channel use this non-zero priority (`x-priority`).
     ConsumerPriority {
         channel: ChannelId,
         priority: i32,
     },
-    /// What a subscriber does and sees with its temporary queue. Its channels are in no other event.
+    /// A step in a subscriber's use of its temporary queue. The subscriber's channels appear in no other event.
     Temporary {
         client: ClientId,
         step: temporary::Step,
     },
-    /// The publish that follows reached no known queue. In runs of earlier versions it precedes an outcome, and means
-    /// that the queue may drop the message by its own rules.
+    /// The publish that follows reached no known queue. In histories from earlier versions, this event precedes an
+    /// outcome and means that the queue may drop the message by its own rules.
     Unowed {
         message: MessageId,
     },
@@ -355,8 +358,8 @@ pub enum Change {
     Purge {
         queue: QueueId,
     },
-    /// A fanout exchange routes to every queue that is bound, without a key; a direct one to the queue that the key
-    /// names.
+    /// Declares a fanout or direct exchange. A fanout exchange routes to all bound queues. A direct exchange routes to
+    /// the queue named by the routing key.
     DeclareExchange {
         exchange: ExchangeId,
         fanout: bool,
@@ -364,7 +367,7 @@ pub enum Change {
     Bind {
         exchange: ExchangeId,
         queue: QueueId,
-        /// Which of the queue's bindings there, from 0 on.
+        /// The zero-based index among this queue's bindings to this exchange.
         #[serde(default)]
         number: u16,
     },
@@ -380,7 +383,7 @@ pub enum Change {
 }
 
 impl Change {
-    /// Whether it removes something.
+    /// Returns whether the change is a delete, purge or unbind.
     pub fn takes_away(self) -> bool {
         !matches!(self, Self::DeclareQueue { .. } | Self::DeclareExchange { .. } | Self::Bind { .. })
     }
@@ -391,11 +394,12 @@ pub enum ChangeOutcome {
     Done,
     /// The broker refused, and changed nothing.
     Refused,
-    /// Connection or channel lost, or timed out, before an answer: it may still take effect at any later time.
+    /// The connection or channel was lost, or the request timed out, before a reply. The change may still take effect
+    /// at any later time.
     Unknown,
 }
 
-/// Whom a fault may harm.
+/// A node or client that a fault may affect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Victim {
     Node(NodeId),
@@ -407,22 +411,22 @@ pub enum PublishOutcome {
     Confirmed,
     Nacked,
     Returned,
-    /// Connection or channel lost, or timed out, before an answer.
+    /// The connection or channel was lost, or the publish timed out, before the broker replied.
     Unknown,
 }
 
-/// What a publisher could make nothing of.
+/// A reply from the broker that matches no outstanding publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Stray {
-    /// A confirm or refusal for a tag that was never used, or was answered before.
+    /// A confirm or nack for a tag that was never used or already had an outcome.
     Outcome { tag: u64, outcome: PublishOutcome },
-    /// A `basic.return`; `None`: its body does not parse as one of ours.
+    /// A `basic.return`. `message` is `None` if the body does not parse as a workload message.
     Return { message: Option<MessageId> },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Delivery {
-    /// `None`: the body does not parse as one of ours.
+    /// `None` if the body does not parse as a workload message.
     pub message: Option<MessageId>,
     pub redelivered: bool,
     pub delivery_count: Option<u32>,
@@ -438,17 +442,17 @@ pub enum Settle {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum NodeDown {
-    /// The process was killed; the machine and its page cache live on.
+    /// The process was killed. The machine and its page cache are unaffected.
     Killed,
     /// The machine lost power; unsynced data is gone.
     PowerLost,
     /// The process ended by itself.
     Exited,
-    /// The process was told to end, and did.
+    /// The process shut down on request.
     Stopped,
 }
 
-/// A whole run, ready to be judged.
+/// The events and metadata of a run, as input for the checkers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
     pub clients: Vec<String>,
@@ -458,61 +462,61 @@ pub struct History {
     pub locks: Vec<QueueId>,
     #[serde(default)]
     pub exchanges: Vec<String>,
-    /// What each queue does by itself, in their order; those that are left out do nothing.
+    /// The rules of each queue, in the order of `queues`. A queue without an entry has the default rules.
     #[serde(default)]
     pub rules: Vec<QueueRules>,
-    /// How clients publish for whom the queue's name does not say it all.
+    /// The routing, TTL and delay settings of clients that do more than publish to a named queue.
     #[serde(default)]
     pub publishing: Vec<Publishing>,
-    /// Some step makes clocks wrong: queues count by them.
+    /// Whether any step of the scenario skews clocks. Queues use those clocks to measure time.
     #[serde(default)]
     pub skewed_clocks: bool,
-    /// How long a client may keep a message, in milliseconds; `None`: half an hour.
+    /// How long a client may hold an unacked message, in milliseconds. `None` means 30 minutes.
     #[serde(default)]
     pub consumer_timeout_ms: Option<u64>,
-    /// Bytes of the largest body that may be published; `None` where nodes of another version take part.
+    /// The largest body that may be published, in bytes. `None` if the run includes nodes of another version.
     #[serde(default)]
     pub body_max: Option<u64>,
-    /// Bytes of the smallest and of the largest body that can be in each queue, in their order, if that is known.
+    /// The minimum and maximum body size in bytes for each queue, in the order of `queues`, if known.
     #[serde(default)]
     pub bodies: Vec<[u64; 2]>,
-    /// What is on each node's disk at the end, in the order of the nodes. Only simulated runs tell.
+    /// Each node's disk usage at the end of the run, in the order of `nodes`. Set only for simulated runs.
     #[serde(default)]
     pub stored_at_end: Vec<Stored>,
-    /// What each fault of the timeline was, in words.
+    /// A description of each fault of the timeline.
     pub faults: Vec<String>,
     pub events: Vec<Event>,
-    /// For pictures only: no checker looks at them, and no file of the history holds them.
+    /// Disk and link samples, used only for charts. They are neither checked nor stored in the history file.
     #[serde(skip)]
     pub samples: Samples,
-    /// What is missing of a long run. Its file has all events.
+    /// A summary of the events that a long run pruned from memory. The history file still has all events.
     #[serde(skip)]
     pub forgotten: Forgotten,
 }
 
-/// Bytes on a node's disk.
+/// A node's disk usage, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// The log, with its snapshots.
+    /// Bytes used by the log and its snapshots.
     pub log: u64,
-    /// Messages that queues keep on disk.
+    /// Bytes used by messages that queues have paged to disk.
     pub pages: u64,
 }
 
-/// What all messages of a client have in common.
+/// The settings shared by all messages that one client publishes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Publishing {
     pub client: ClientId,
-    /// The bindings that take its messages, by their queues and numbers there. `None`: its exchange routes by the names
-    /// of queues, or to all that are bound.
+    /// The bindings that match the client's messages, as (queue, binding index). `None` if the exchange routes by queue
+    /// name or to all bound queues.
     pub taken_by: Option<Vec<(QueueId, u16)>>,
-    /// How long the messages live.
+    /// The per-message TTL in milliseconds.
     pub ttl_ms: Option<u64>,
-    /// How long their exchange is to keep them first.
+    /// How long the exchange delays the messages before routing them, in milliseconds.
     pub delay_ms: Option<u64>,
 }
 
-/// What disks and links did, counted every so often.
+/// Disk and link activity, sampled at a fixed interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Samples {
     pub every_ns: u64,
@@ -521,7 +525,7 @@ pub struct Samples {
 }
 
 impl History {
-    /// What is known of the run apart from what happened in it.
+    /// Returns a copy of the run's metadata, without events.
     pub fn without_events(&self) -> Self {
         Self {
             clients: self.clients.clone(),
@@ -540,7 +544,8 @@ impl History {
         }
     }
 
-    /// Counts time from `zero`, the beginning of the load, as the scenario does. What was before it stays in its order.
+    /// Makes all times relative to `zero`, the start of the load, to match the scenario's times. Earlier events get
+    /// time 0 and keep their order.
     pub fn count_from(&mut self, zero: Nanos) {
         for event in &mut self.events {
             event.at = event.at.since(zero);
@@ -557,12 +562,12 @@ impl Samples {
     }
 }
 
-/// Whether a sample comes after so many, which no longer count.
+/// Subtracts `before` from a sample index. Returns `false` if the sample precedes `before` and should be dropped.
 fn later(sample: &mut u64, before: u64) -> bool {
     let later = *sample >= before;
     *sample = sample.saturating_sub(before);
     later
 }
 
-/// Bytes. A second of a busy cluster is some ten thousand events.
-const _: () = assert!(size_of::<Event>() <= 72, "box what is rare");
+/// Limits the size of an event, because a busy cluster produces tens of thousands of events per second.
+const _: () = assert!(size_of::<Event>() <= 72, "`Event` is too large: box the fields of rare variants");

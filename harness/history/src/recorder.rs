@@ -1,4 +1,4 @@
-//! Writes the history while the simulation runs, and answers the few questions that the run itself asks of it.
+//! Records the history during a run, and tracks the progress counters that the running scenario needs.
 
 use std::{
     cell::{Cell, RefCell},
@@ -11,16 +11,16 @@ use super::{
     Change, ChangeId, ChannelId, ClientId, Connection, Event, EventKind, History, MessageId, Nanos, PublishOutcome,
 };
 
-/// The one writer of a run's history. Shared by every client, fault and node of the simulation.
+/// The only writer of a run's history. Shared by every client, fault and node of the simulation.
 pub struct Recorder {
-    /// Gone once the history is finished: the world that they belong to holds this recorder in turn.
+    /// Cleared when the history is finished, to break the reference cycle between the world and this recorder.
     world: RefCell<Option<Ties>>,
     history: RefCell<History>,
-    /// How many events are of ticks that are over.
+    /// The number of leading events whose order is final. New events are inserted after them.
     settled: Cell<usize>,
     channels: Cell<u32>,
     changes: Cell<u32>,
-    /// Outcomes and deliveries so far.
+    /// The number of publish outcomes and deliveries so far.
     progress: Cell<u64>,
     milestones: Cell<Milestones>,
     /// Confirmed messages that no client has received yet.
@@ -29,14 +29,14 @@ pub struct Recorder {
     open_unseen: RefCell<BTreeSet<MessageId>>,
 }
 
-/// What a recorder asks of the world.
+/// Callbacks from the recorder into the world.
 struct Ties {
     clock: Box<dyn Fn() -> Nanos>,
-    /// Told of every client-side event, for the trace hash. (Observations are traced by the simulated world.)
+    /// Adds a client-side event to the trace hash. The simulated world traces observations itself.
     trace: Box<dyn Fn(&Event)>,
 }
 
-/// What has happened at least once.
+/// Whether the run has published a message, and whether its drain has ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Milestones {
     pub published: bool,
@@ -58,7 +58,7 @@ impl Recorder {
         }
     }
 
-    /// Appends an event, now. Nothing once the history is finished.
+    /// Records an event at the current time. Does nothing once the history is finished.
     pub fn record(&self, kind: EventKind) {
         let at = self.world.borrow().as_ref().map(|ties| (ties.clock)());
         if let Some(at) = at {
@@ -66,13 +66,14 @@ impl Recorder {
         }
     }
 
-    /// Adds an event that happened at `at`, its machine's own virtual time.
+    /// Records an event at `at`, the virtual time of the machine on which it happened.
     ///
-    /// Within one tick the machines run one after another, each through the whole tick; a packet takes at least until
-    /// the next tick, so no machine can know what another does in the same one. Events of one tick therefore go in
-    /// order of their machines' time, whichever machine ran first, and times are as fine as timers are (1 ms), not as
-    /// coarse as ticks. Across ticks, and for what concerns the run as a whole, the order is that of recording. Time
-    /// never goes backwards in a history.
+    /// Machines run one after another, each for a whole tick. A packet arrives in the next tick at the earliest, so
+    /// machines cannot affect each other within a tick. The events of one tick are therefore sorted by time, regardless
+    /// of which machine ran first. This gives timestamps the resolution of timers (1 ms) instead of ticks.
+    ///
+    /// Events are never reordered across ticks or across run-wide events such as faults. Time never goes backwards in a
+    /// history.
     pub fn record_at(&self, at: Nanos, kind: EventKind) {
         match &kind {
             EventKind::Publish { message, .. } => drop(self.open_unseen.borrow_mut().insert(*message)),
@@ -109,17 +110,17 @@ impl Recorder {
         history.events.insert(position, event);
     }
 
-    /// A tick is over: what happens from now on comes after everything recorded so far.
+    /// Ends a tick. Later events are placed after all events recorded so far.
     pub fn end_tick(&self) {
         self.settled.set(self.history.borrow().events.len());
     }
 
-    /// Records that `client` has a new channel through `node`, and names it.
+    /// Records that `client` opened a channel on a new connection to `node`. Returns the channel's id.
     pub fn channel_opened(&self, client: ClientId, node: NodeId) -> ChannelId {
         self.channel_on(client, node, Connection::New)
     }
 
-    /// A channel in the place of one that ended, on the same connection.
+    /// Records that `client` replaced a closed channel on the same connection. Returns the new channel's id.
     pub fn channel_reopened(&self, client: ClientId, node: NodeId) -> ChannelId {
         self.channel_on(client, node, Connection::Kept)
     }
@@ -131,7 +132,7 @@ impl Recorder {
         channel
     }
 
-    /// Records that `client` asks for a change, and names it.
+    /// Records that `client` requested a topology change. Returns the id of the change.
     pub fn change_asked(&self, client: ClientId, change: Change) -> ChangeId {
         let id = ChangeId(self.changes.get());
         self.changes.set(id.0 + 1);
@@ -139,12 +140,12 @@ impl Recorder {
         id
     }
 
-    /// The time of the run, as the machine has it that asks.
+    /// Returns the current time of the run on the calling machine.
     pub fn now(&self) -> Nanos {
         self.world.borrow().as_ref().map_or(Nanos(0), |ties| (ties.clock)())
     }
 
-    /// How many confirmed messages no client has received so far.
+    /// Returns the number of confirmed messages that no client has received yet.
     pub fn confirmed_unseen(&self) -> usize {
         self.confirmed_unseen.borrow().len()
     }
@@ -162,7 +163,7 @@ impl Recorder {
         self.milestones.set(milestones);
     }
 
-    /// How many outcomes and deliveries there are: while this stands still, nothing moves.
+    /// Returns the number of publish outcomes and deliveries so far. If it stops growing, the workload has stalled.
     pub fn progress(&self) -> u64 {
         self.progress.get()
     }
@@ -171,12 +172,13 @@ impl Recorder {
         self.milestones.get()
     }
 
-    /// Looks at the history so far.
+    /// Calls `read` with the history recorded so far.
     pub fn with<T>(&self, look: impl FnOnce(&History) -> T) -> T {
         look(&self.history.borrow())
     }
 
-    /// Gives away the events whose place is certain, but for the last one: none may come before that.
+    /// Removes and returns the events whose order is final. The last such event stays, as a lower bound for later
+    /// timestamps.
     pub fn release(&self) -> History {
         let mut history = self.history.borrow_mut();
         let given = self.settled.get().saturating_sub(1);
@@ -185,14 +187,14 @@ impl Recorder {
         History { events: std::mem::replace(&mut history.events, rest), ..history.without_events() }
     }
 
-    /// The finished history; lets go of the world.
+    /// Returns the finished history and drops the references to the world.
     pub fn finish(&self) -> History {
         self.world.take();
         self.history.take()
     }
 }
 
-/// What everybody did before it belongs before it, and what they do later after it.
+/// Returns whether the event concerns the whole run. Other events are never reordered across such an event.
 fn of_the_run(kind: &EventKind) -> bool {
     matches!(
         kind,
@@ -235,7 +237,7 @@ mod tests {
         (Rc::new(Recorder::new(history, move || Nanos(read.get() * MS), |_| {})), clock)
     }
 
-    /// Each event as its time in milliseconds and its node; 0 for an event of the run.
+    /// Returns each event as (time in milliseconds, node). The node is 0 for a barrier event.
     fn told(recorder: &Recorder) -> Vec<(u64, u64)> {
         let told = |Event { at, kind }: &Event| match kind {
             EventKind::ChannelOpened { node, .. } => (at.0 / MS, node.0),
@@ -262,13 +264,13 @@ mod tests {
         recorder.end_tick();
         clock.set(18);
         recorder.record(up(2));
-        assert_eq!(told(&recorder), [(19, 1), (19, 2)], "its clock is late, but it happened after");
+        assert_eq!(told(&recorder), [(19, 1), (19, 2)], "the event of the later tick comes last despite its timestamp");
         clock.set(25);
         recorder.record(up(1));
         clock.set(22);
         recorder.record(EventKind::DrainEnded { complete: true, reason: String::new() });
         clock.set(23);
         recorder.record(up(3));
-        assert_eq!(told(&recorder)[2..], [(25, 1), (25, 0), (25, 3)], "whoever ended the drain knew of the first");
+        assert_eq!(told(&recorder)[2..], [(25, 1), (25, 0), (25, 3)], "the end of the drain is a barrier");
     }
 }

@@ -1,4 +1,4 @@
-//! The events of a history as compressed lines of JSON, written as they come.
+//! Streams the events of a history to disk as gzip-compressed JSON lines.
 
 use std::{
     fs::File,
@@ -12,10 +12,11 @@ use serde::Serialize;
 
 use super::Event;
 
-/// Bytes that are compressed in one go: the encoder has a fixed cost for every write, and JSON comes in crumbs.
+/// The size of the buffer in front of the gzip encoder. The encoder has a fixed cost per write, and the JSON serializer
+/// makes many small writes.
 const COMPRESS_AT_ONCE: usize = 64 << 10;
 
-/// One member of a gzip file. Several, one behind the other, read as one.
+/// Writes JSON lines as one gzip member. Concatenated members decompress as a single file.
 pub struct Lines<W: Write>(BufWriter<GzEncoder<W>>);
 
 impl<W: Write> Lines<W> {
@@ -35,7 +36,7 @@ impl<W: Write> Lines<W> {
     }
 }
 
-/// Writes to a file without a name, which goes when it is closed.
+/// Writes events to an anonymous temporary file, which is deleted when it is closed.
 pub struct Spooling(io::Result<Lines<File>>);
 
 impl Spooling {
@@ -43,7 +44,8 @@ impl Spooling {
         Self(tempfile::tempfile_in(folder).map(Lines::new))
     }
 
-    /// A failure gives the room back, and shows in [`Spool::copy_to`]: the run goes on to its verdict.
+    /// Appends events. On a write error, the file is deleted and [`Spool::copy_to`] reports the error later, so the run
+    /// still reaches a verdict.
     pub fn write(&mut self, events: &[Event]) {
         if let Ok(lines) = &mut self.0
             && let Err(error) = lines.write(events)
@@ -57,15 +59,15 @@ impl Spooling {
     }
 }
 
-/// All events of a run that did not hold them in memory.
+/// A temporary file with all events of a run that did not keep them in memory.
 #[derive(Debug)]
 pub struct Spool(io::Result<File>);
 
 impl Spool {
-    /// Appends them as a member of a gzip file.
+    /// Appends the spooled events to `to` as a gzip member.
     ///
     /// # Errors
-    /// Also that which kept them from being written while the run lasted.
+    /// Fails if the copy fails, or if writing the spool failed during the run.
     pub fn copy_to(&self, to: &mut File) -> io::Result<()> {
         let mut file = self.0.as_ref().map_err(|error| io::Error::new(error.kind(), error.to_string()))?;
         file.rewind()?;

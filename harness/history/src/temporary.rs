@@ -1,4 +1,4 @@
-//! The life of a temporary queue, as its subscriber sees it. A subscriber has one such queue at a time.
+//! Lifecycle events of a temporary queue, as seen by its subscriber. A subscriber has one such queue at a time.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use warren_platform::NodeId;
 
 use super::{EventKind, History, PublishOutcome};
 
-/// The `x-expires` of the kinds that have one.
+/// The `x-expires` value of expiring temporary queues.
 pub const EXPIRES: Duration = Duration::from_secs(2);
 
-/// What makes a queue temporary.
+/// The kind of a temporary queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Kind {
     /// Exclusive, with the same name each time.
     Exclusive,
-    /// Exclusive, with a name that the broker makes up.
+    /// Exclusive, with a name that the broker generates.
     ServerNamed,
-    /// `amq.rabbitmq.reply-to`.
+    /// Direct reply-to (`amq.rabbitmq.reply-to`).
     DirectReply,
-    /// Not durable, and nothing else: it is deleted under its consumer.
+    /// A plain non-durable queue. It is deleted explicitly while its consumer is attached.
     Transient,
     AutoDelete,
     Expiring,
@@ -69,16 +69,17 @@ impl Kind {
     }
 }
 
-/// One event in that life. Messages are numbered over all queues of their subscriber.
+/// An event in the lifecycle of a temporary queue. Message numbers continue across all queues of a subscriber.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Step {
-    /// It asks for a queue through `node`. Its second connection, which publishes and probes, goes to `other`.
+    /// The subscriber requests a queue through `node`. Its second connection, which publishes and probes, goes to
+    /// `other`.
     Began {
         kind: Kind,
         node: NodeId,
         other: NodeId,
     },
-    /// Its consumer is attached.
+    /// The subscriber's consumer is attached to the queue.
     Ready,
     Sent {
         number: u64,
@@ -87,31 +88,31 @@ pub enum Step {
         number: u64,
         outcome: PublishOutcome,
     },
-    /// `None`: a message that is none of this subscriber's.
+    /// The subscriber received a message. `number` is `None` if this subscriber did not publish it.
     Received {
         number: Option<u64>,
         redelivered: bool,
     },
     /// The answer to a passive declare on the second connection.
     Probed(Found),
-    /// The broker holds its publishes back (`connection.blocked`).
+    /// The broker blocked the subscriber's publishes (`connection.blocked`).
     Blocked,
-    /// It begins to end the consumer's connection, or to delete a transient queue.
+    /// The subscriber starts to close the consumer's connection, or to delete a transient queue.
     Leaving,
     /// The broker has answered with `connection.close-ok`.
     Closed,
-    /// It was refused something, or lost a connection or its consumer: it gives the queue up.
+    /// The subscriber abandons the queue because a request was refused, or a connection or the consumer was lost.
     Broken(String),
-    /// It has no more to do with the queue, also if its process has ended.
+    /// The subscriber has finished with the queue. Also recorded when its process ends.
     Over,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Found {
     Open,
-    /// 405.
+    /// The queue is exclusive to another connection (405 `RESOURCE_LOCKED`).
     Locked,
-    /// 404.
+    /// The queue does not exist (404 `NOT_FOUND`).
     Missing,
 }
 
@@ -138,14 +139,14 @@ impl std::fmt::Display for Step {
             }
             Self::Answered { number, .. } => write!(out, "received the nack of message {number}"),
             Self::Received { number: Some(number), .. } => write!(out, "received message {number}"),
-            Self::Received { number: None, .. } => write!(out, "received a message that is none of its own"),
+            Self::Received { number: None, .. } => write!(out, "received a message that it did not publish"),
             Self::Probed(Found::Open) => write!(out, "found its queue open to another connection"),
             Self::Probed(Found::Locked) => write!(out, "found its queue locked to another connection (405)"),
-            Self::Probed(Found::Missing) => write!(out, "found its queue gone (404)"),
-            Self::Blocked => write!(out, "was asked to hold back"),
+            Self::Probed(Found::Missing) => write!(out, "found that its queue no longer exists (404)"),
+            Self::Blocked => write!(out, "received connection.blocked"),
             Self::Leaving => write!(out, "leaves its queue"),
             Self::Closed => write!(out, "received connection.close-ok"),
-            Self::Broken(reason) => write!(out, "gave its queue up: {reason}"),
+            Self::Broken(reason) => write!(out, "abandoned its queue: {reason}"),
             Self::Over => write!(out, "is done with its queue"),
         }
     }

@@ -1,4 +1,5 @@
-//! What a search has before it: the events of a history in the order of time, and lists of what is not placed yet.
+//! Data structures of the linearizability search: a history's events in time order, and linked lists of the operations
+//! not yet linearized.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +10,19 @@ pub(super) const NONE: u32 = u32::MAX;
 
 /// Starts and ends of operations in the order of time; at equal times, starts come before ends.
 pub(super) struct Agenda {
-    /// Per event: the operation, and whether it starts there.
+    /// For each event, its operation and whether the event is the operation's start.
     pub events: Vec<(u32, bool)>,
-    /// Per operation: the position of its start.
+    /// For each operation, the index of its start in `events`.
     pub starts: Vec<u32>,
-    /// Per operation: the position of its end, or [`NONE`].
+    /// For each operation, the index of its end in `events`, or [`NONE`].
     pub ends: Vec<u32>,
-    /// Per operation: the one that must be placed before it, or [`NONE`]: the step before, or the open one that does
-    /// the same and began next before it.
+    /// For each operation, the operation that must be linearized before it, or [`NONE`]. For a step, this is the
+    /// previous step. For an open operation (unknown outcome), it is the previous open operation with the same action.
     pub before: Vec<u32>,
-    /// Per operation that must be placed: the list of those that do the same, or [`NONE`] if there is no other.
+    /// For each operation, the index in `action_groups` of the completed operations with the same action. [`NONE`] if
+    /// there is no other such operation.
     pub alike: Vec<u32>,
-    /// These lists, in the order of their ends.
+    /// Groups of completed operations with the same action, each sorted by end time.
     pub alikes: Vec<Vec<u32>>,
 }
 
@@ -59,7 +61,7 @@ impl Agenda {
                 ended.entry(&operation.action).or_default().push(index);
             }
         }
-        // An open operation belongs to the list of those that must be placed and do the same.
+        // An open operation (unknown outcome) points to the group of completed operations with the same action.
         for (action, list) in ended {
             let open = latest.get(action).copied();
             if list.len() > 1 || open.is_some() {
@@ -82,16 +84,16 @@ impl Agenda {
     }
 }
 
-/// Doubly linked lists of numbers, in order, from which some are taken and put back in reverse.
+/// Doubly linked lists of indices. Removed elements must be restored in reverse order of removal.
 pub(super) struct Chain {
-    /// Behind the numbers come the heads of the lists.
+    /// The successor of each element. The list heads are stored after the elements.
     pub next: Vec<u32>,
     previous: Vec<u32>,
     heads: usize,
 }
 
 impl Chain {
-    /// Lists of numbers below `length`, none of which is in two.
+    /// Creates the lists. Every element must be less than `length` and appear in at most one list.
     pub fn new<L: IntoIterator<Item = u32>>(length: usize, lists: impl ExactSizeIterator<Item = L>) -> Self {
         let size = length + lists.len();
         let mut chain = Self { next: vec![NONE; size], previous: vec![NONE; size], heads: length };

@@ -1,6 +1,7 @@
-//! Registers, compare-and-set registers, and the values of a key-value store: one value that is read and written.
+//! The model of a single value that is read and written: a register, a compare-and-set register, or one key of a
+//! key-value store.
 //!
-//! Where values are appended to, [`text`](super::text) has the object.
+//! [`text`](super::text) has the model for values that are appended to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,13 +13,13 @@ use super::{
     values::Values,
 };
 
-/// Values by number.
+/// An operation on a register. Values are interned ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Read(u32),
     Write(u32),
     Append(u32),
-    /// `done`: what it answered, if it did.
+    /// A compare-and-set. `done` is whether it succeeded, or `None` if the outcome is unknown.
     Cas {
         from: u32,
         to: u32,
@@ -38,12 +39,12 @@ pub(super) struct Cell<'v> {
 }
 
 impl<'v> Cell<'v> {
-    /// What is known of a register after `actions`.
+    /// Describes the state of a register after `actions` are applied to `initial`.
     pub fn after(actions: impl Iterator<Item = Action>, initial: u32, values: &'v Values) -> String {
         let mut cell = Self { value: initial, values };
         for action in actions {
             let allowed = cell.apply(&action).is_some();
-            debug_assert!(allowed, "the order has just been found");
+            debug_assert!(allowed, "a linearization must be replayable");
         }
         cell.describe()
     }
@@ -59,7 +60,7 @@ impl Object for Cell<'_> {
             Action::Read(seen) if seen != before => return None,
             Action::Read(_) => {}
             Action::Write(value) => self.value = value,
-            Action::Append(_) => unreachable!("a cell that is appended to is a text"),
+            Action::Append(_) => unreachable!("appends use the Text model"),
             Action::Cas { from, to, done } => {
                 if done.is_some_and(|done| done != (from == before)) {
                     return None;
@@ -89,7 +90,8 @@ impl Object for Cell<'_> {
     }
 }
 
-/// What an operation does; `None` if it tells nothing. `Err`: why its value makes no sense.
+/// Converts an operation to a register action. Returns `None` for a read without a result, and an error if the value is
+/// invalid.
 pub(super) fn action(operation: &Operation, initial: u32, values: &mut Values) -> Result<Option<Action>, &'static str> {
     const PAIR: &str = "a cas has two values, [from, to], and with a key before them it is [key, [from, to]]";
     let known = operation.outcome == Outcome::Ok;
@@ -106,7 +108,7 @@ pub(super) fn action(operation: &Operation, initial: u32, values: &mut Values) -
     })
 }
 
-/// Leaves out open operations whose new value nobody has seen: if they took effect, nobody could tell.
+/// Removes operations with an unknown outcome whose written value was never observed. They cannot affect the verdict.
 pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
     let mut seen = BTreeSet::new();
     for operation in operations.iter() {
@@ -114,7 +116,7 @@ pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
             Action::Read(value) => seen.insert(value),
             Action::Cas { from, done: Some(true) | None, .. } => seen.insert(from),
             Action::Write(_) => false,
-            // These see every value: that it is not theirs, or as a part of what follows.
+            // A failed compare-and-set or an append can depend on any written value, so no operation can be removed.
             Action::Cas { done: Some(false), .. } | Action::Append(_) => return,
         };
     }
@@ -127,7 +129,8 @@ pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
     });
 }
 
-/// The first operation that saw a value which nobody can have written by then, if there is one and nothing appends.
+/// Returns the first operation that observed a value before any write of that value had started. Always returns `None`
+/// if the history contains appends.
 pub(super) fn from_nowhere(operations: &[Placed<Action>], initial: u32) -> Option<&Placed<Action>> {
     let mut written: BTreeMap<u32, u64> = BTreeMap::from([(initial, 0)]);
     for operation in operations {

@@ -1,4 +1,4 @@
-//! A counter: what is added, and the sum that is read.
+//! The counter model: operations add an amount or read the sum.
 
 use super::{
     history::{Operation, Outcome},
@@ -58,9 +58,10 @@ impl Object for Counter {
     }
 }
 
-/// What an operation does; `None` if it tells nothing. `Err`: why its value makes no sense.
+/// Converts an operation to a counter action. Returns `None` for a read without a result, and an error if the value is
+/// not an integer.
 pub(super) fn action(operation: &Operation) -> Result<Option<Action>, &'static str> {
-    let number = operation.value.as_i64().ok_or("a counter has whole numbers; a set has anything: --model set");
+    let number = operation.value.as_i64().ok_or("counter values must be integers; for other values, use --model set");
     match operation.verb {
         Verb::Add => number.map(Action::Add).map(Some),
         _ if operation.outcome == Outcome::Ok => number.map(Action::Read).map(Some),

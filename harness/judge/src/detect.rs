@@ -12,7 +12,7 @@ pub fn detect(text: &str) -> Format {
     if lines.clone().any(porcupine::is_logged_event) {
         return Format::Porcupine;
     }
-    // The first map, which may lie in a vector or an array.
+    // Find the first map, which may be inside a vector or an array.
     let is_list = begin.starts_with(['[', '(']);
     let map = if is_list { begin[1..].trim_start() } else { begin };
     match map.strip_prefix('{').map(str::trim_start) {
@@ -20,7 +20,7 @@ pub fn detect(text: &str) -> Format {
         Some(_) if !is_list && has_porcupines_key(lines.next().unwrap_or_default()) => Format::Porcupine,
         Some(_) => Format::JepsenEdn,
         None if begin.starts_with(['[', '(', ';']) => Format::JepsenEdn,
-        // `#jepsen.history.Op{…}`; but `# A title` is none of EDN's.
+        // `#jepsen.history.Op{…}` is an EDN tag, but `# A title` is not.
         None if begin.strip_prefix('#').is_some_and(|tag| tag.starts_with(char::is_alphabetic)) => Format::JepsenEdn,
         None if lines.clone().any(|line| porcupine::is_log_line(line) && !event_line::is_one(line)) => {
             Format::Porcupine
@@ -30,13 +30,14 @@ pub fn detect(text: &str) -> Format {
     }
 }
 
-/// Porcupine's key-value stores hold `""` at first. Others write keys, too.
+/// Returns whether an EDN map looks like an event of Porcupine's key-value tests, where values start as `""`. Other
+/// histories also have a `:key`, so the operation name is checked too.
 fn has_porcupines_key(map: &str) -> bool {
     let verb = edn::field(map, "f").map(|span| &map[span]);
     edn::field(map, "key").is_some() && !matches!(verb, Some(":read" | ":write" | ":cas"))
 }
 
-/// Ferret's own lines have an operation, Jepsen's events a type and an `f`.
+/// Distinguishes the JSON formats. Ferret's lines have an `operation` field, and Jepsen's events have `type` and `f`.
 fn json(text: &str) -> Format {
     let first = Deserializer::from_str(text).into_iter::<Map<String, Value>>().next();
     let has = |name: &str| match &first {

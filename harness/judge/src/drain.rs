@@ -1,9 +1,12 @@
-//! The order of a drain's steps, which the sweep of [`fifo`] knows nothing of: to it, they are concurrent.
+//! Checks the order of the dequeues within a drain. The [`fifo`] sweep treats them as concurrent.
 //!
-//! What the sweep refutes without the order is refuted. Beyond that, a drain that took values in another order than
-//! that in which they were surely enqueued is refuted. To confirm a history, one order of all steps is tried: each
-//! value is taken as soon as it can be, of several drains at once by the one whose next value came first. If any order
-//! of drains fits the enqueues, this one does; that it also fits what others dequeued meanwhile is likely, not certain.
+//! A violation that the sweep finds without this order is still a violation. A drain also violates FIFO if it returns
+//! two values in the opposite order of their non-overlapping enqueues.
+//!
+//! To show linearizability, one total order of all drain steps is tried. Each value is dequeued as early as possible.
+//! Among concurrent drains, the drain whose next value was enqueued first goes first. If any order of the drains is
+//! consistent with the enqueues, this order is. It is likely, but not certain, to be consistent with other concurrent
+//! dequeues too.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -12,10 +15,11 @@ use ferret_check::{
     fifo::{Interval, Operation, Pattern, Verdict},
 };
 
-/// The intervals of one drain, in the order of its steps: removals, at last one that found nothing.
+/// The interval indices of one drain, in step order: its removals, then a final step that found the queue empty.
 pub(super) type Drain = Range<usize>;
 
-/// Whether `intervals` are those of a queue, with the steps of `drains` in their order; `None`: a sweep cannot tell.
+/// Checks that `intervals` are a linearizable FIFO history with the steps of each drain in order. Returns `None` if a
+/// sweep cannot decide.
 pub(super) fn check(intervals: &[Interval], drains: &[Drain]) -> Option<Verdict> {
     let swept = fifo::check(intervals);
     if drains.is_empty() || swept != Verdict::Linearizable {
@@ -27,7 +31,7 @@ pub(super) fn check(intervals: &[Interval], drains: &[Drain]) -> Option<Verdict>
             added.insert(value, index);
         }
     }
-    // The sweep has found an addition of everything that was removed.
+    // The sweep passed, so every removed value has a matching enqueue.
     let add = |step: usize| match intervals[step].operation {
         Operation::Remove(value) => added.get(&value).copied(),
         Operation::Add(_) | Operation::Empty => None,
@@ -39,9 +43,9 @@ pub(super) fn check(intervals: &[Interval], drains: &[Drain]) -> Option<Verdict>
     (fifo::check(&ordered) == Verdict::Linearizable).then_some(Verdict::Linearizable)
 }
 
-/// Two values that a drain took in the wrong order.
+/// Finds two values that a drain dequeued in the wrong order.
 fn disordered(intervals: &[Interval], drain: &Drain, add: impl Fn(usize) -> Option<usize>) -> Option<Pattern> {
-    // The step whose value was added last so far.
+    // The latest-starting enqueue so far, and the step that dequeued its value.
     let mut last: Option<(usize, usize)> = None;
     for step in drain.clone() {
         let Some(added) = add(step) else { continue };
@@ -61,18 +65,20 @@ fn disordered(intervals: &[Interval], drain: &Drain, add: impl Fn(usize) -> Opti
     None
 }
 
-/// A removal in the order of all.
+/// One removal by a drain. The derived ordering is the order in which all such removals are tried.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Step {
-    /// Drains that overlap, directly or through others, stand together; those before them end before they start.
+    /// Identifies a set of transitively overlapping drains. All drains of earlier clusters end before this cluster
+    /// starts.
     cluster: usize,
-    /// The latest start of an addition among this removal's and those of the steps before it.
+    /// The latest enqueue start among the values of this step and of the drain's earlier steps.
     came: u64,
     drain: usize,
     interval: usize,
 }
 
-/// The intervals, on another scale, with each drained removal at a point of its own.
+/// Rescales the intervals and pins each removal by a drain to a distinct point in time. Returns `None` if a removal
+/// does not fit its interval.
 fn in_one_order(
     intervals: &[Interval],
     drains: &[Drain],
@@ -94,7 +100,7 @@ fn in_one_order(
         }
     }
     steps.sort_unstable();
-    // When each is taken; at one time, in this order.
+    // Assign a time to each removal. Removals with equal times keep their sorted order.
     let mut now = 0;
     let mut points: BTreeMap<u64, Vec<Step>> = BTreeMap::new();
     for step in steps {
@@ -104,7 +110,8 @@ fn in_one_order(
         }
         points.entry(now).or_default().push(step);
     }
-    // Room for the points of one time between what starts at that time and what ends at it.
+    // Stretch each timestamp, so that its removals fit after the intervals that start then and before those that end
+    // then.
     let times = intervals.iter().flat_map(|interval| [interval.start, interval.end.max(interval.start)]);
     let mut scale: BTreeMap<u64, (u64, u64)> = times.map(|time| (time, (0, 0))).collect();
     let mut ordered = intervals.to_vec();
@@ -129,7 +136,7 @@ fn in_one_order(
         let Interval { start, end, .. } = intervals[index];
         (interval.start, interval.end) = (scale[&start].0, scale[&end.max(start)].1);
     }
-    // A drain finds nothing after its last removal.
+    // A drain finds the queue empty only after its last removal.
     for (drain, last) in lasts {
         let nothing = &mut ordered[drains[drain].end - 1];
         nothing.start = last.max(nothing.start);

@@ -1,8 +1,8 @@
-//! A reader of EDN (<https://github.com/edn-format/edn>), as far as histories need it.
+//! A parser for the subset of EDN (<https://github.com/edn-format/edn>) that histories use.
 //!
-//! Values become JSON: keywords and symbols become text without their colon, characters become text, sets and lists
-//! become arrays, keys of maps become text, tags are dropped (`#jepsen.history.Op{…}` is a map like any other). So
-//! `:a`, `a` and `"a"` are one value here, as `(1 2)` and `[1 2]` are.
+//! Values are converted to JSON. Keywords (without the colon), symbols, characters and map keys become strings. Sets
+//! and lists become arrays. Tags are dropped, so `#jepsen.history.Op{…}` is a plain map. As a result `:a`, `a` and
+//! `"a"` are equal, and so are `(1 2)` and `[1 2]`.
 
 use std::ops::Range;
 
@@ -10,23 +10,23 @@ use serde_json::{Map, Number, Value};
 
 use super::numbers;
 
-/// How deeply collections may lie in each other.
+/// Maximum nesting depth of collections.
 const DEPTH_MAX: usize = 64;
 
-/// Why a text is not EDN.
+/// An EDN syntax error and its location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wrong {
     pub span: Range<usize>,
     pub message: String,
 }
 
-/// Reads one value after the other.
+/// Parses a sequence of EDN values from a string.
 pub struct Reader<'t> {
     text: &'t str,
     at: usize,
 }
 
-/// A map with the bytes in which its values stand.
+/// The entries of a map: key, value, and the byte range of the value in the source.
 pub type Entries = Vec<(String, Value, Range<usize>)>;
 
 impl<'t> Reader<'t> {
@@ -34,15 +34,15 @@ impl<'t> Reader<'t> {
         Self { text, at: 0 }
     }
 
-    /// The bytes read so far.
+    /// Returns the current byte offset.
     pub fn position(&self) -> usize {
         self.at
     }
 
-    /// Skips blanks, commas, comments and discarded values; the character that comes then.
+    /// Skips whitespace, commas, comments and discarded (`#_`) values. Returns the next character without consuming it.
     ///
     /// # Errors
-    /// When a discarded value is not EDN.
+    /// Fails if a discarded value is not valid EDN.
     pub fn peek(&mut self) -> Result<Option<char>, Wrong> {
         self.peek_within(0)
     }
@@ -64,23 +64,23 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Takes the character that [`Self::peek`] has shown.
+    /// Consumes the character that [`Self::peek`] returned.
     pub fn skip(&mut self, character: char) {
         self.at += character.len_utf8();
     }
 
-    /// The next value; `None` at the end of the text.
+    /// Parses the next value. Returns `None` at the end of the input.
     ///
     /// # Errors
-    /// When what comes is not EDN.
+    /// Fails if the value is not valid EDN.
     pub fn value(&mut self) -> Result<Option<Value>, Wrong> {
         self.value_within(0)
     }
 
-    /// The entries of the next value, which must be a map, with or without a tag; `None` at the end of the text.
+    /// Parses the next value as a map, which may have a tag. Returns `None` at the end of the input.
     ///
     /// # Errors
-    /// When what comes is not EDN, or no map.
+    /// Fails if the value is not valid EDN or not a map.
     pub fn map(&mut self) -> Result<Option<Entries>, Wrong> {
         self.drop_tag(0)?;
         let begin = self.at;
@@ -89,7 +89,7 @@ impl<'t> Reader<'t> {
             Some('{') => self.entries(begin, 1).map(Some),
             Some(_) => {
                 self.value()?;
-                Err(self.wrong(begin, "this is no map"))
+                Err(self.wrong(begin, "expected a map"))
             }
         }
     }
@@ -100,7 +100,7 @@ impl<'t> Reader<'t> {
 
     fn value_within(&mut self, depth: usize) -> Result<Option<Value>, Wrong> {
         if depth > DEPTH_MAX {
-            return Err(self.wrong(self.at, "too many collections within each other"));
+            return Err(self.wrong(self.at, "collections are nested too deeply"));
         }
         self.drop_tag(depth)?;
         let Some(first) = self.peek_within(depth)? else { return Ok(None) };
@@ -113,7 +113,7 @@ impl<'t> Reader<'t> {
                 Ok(Some(Value::Object(entries.into_iter().map(|(key, value, _)| (key, value)).collect::<Map<_, _>>())))
             }
             '#' => {
-                // A set, since a tag has been dropped: the order of its members means nothing.
+                // Tags were skipped above, so this is a set. Sort its members, because their order is not significant.
                 self.skip('#');
                 let mut items = self.items(begin, '}', depth + 1)?;
                 items.sort_by_cached_key(Value::to_string);
@@ -123,13 +123,13 @@ impl<'t> Reader<'t> {
             '\\' => self.character(begin).map(|text| Some(Value::String(text))),
             ']' | ')' | '}' => {
                 self.skip(first);
-                Err(self.wrong(begin, &format!("this `{first}` closes nothing")))
+                Err(self.wrong(begin, &format!("unmatched `{first}`")))
             }
             _ => self.atom(begin).map(Some),
         }
     }
 
-    /// Skips `#tag`, and stays before anything else.
+    /// Skips any `#tag` prefixes at the current position.
     fn drop_tag(&mut self, depth: usize) -> Result<(), Wrong> {
         while self.peek_within(depth)? == Some('#') && !self.text[self.at..].starts_with("#{") {
             let begin = self.at;
@@ -211,14 +211,14 @@ impl<'t> Reader<'t> {
                         Some('"') => Some('"'),
                         Some('u') => {
                             let digits: String = characters.by_ref().take(4).map(|(_, digit)| digit).collect();
-                            // Half of a pair stands for nothing on its own.
+                            // A UTF-16 surrogate is not a valid character by itself.
                             hexadecimal(&digits).map(|code| char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER))
                         }
                         _ => None,
                     };
                     let Some(plain) = plain else {
                         let span = self.at + offset..self.at + offset + 1;
-                        return Err(Wrong { span, message: "no such escape".to_owned() });
+                        return Err(Wrong { span, message: "invalid escape sequence".to_owned() });
                     };
                     text.push(plain);
                 }
@@ -226,14 +226,14 @@ impl<'t> Reader<'t> {
             }
         }
         self.at = self.text.len();
-        Err(Wrong { span: begin..begin + 1, message: "this text is never closed".to_owned() })
+        Err(Wrong { span: begin..begin + 1, message: "this string is never closed".to_owned() })
     }
 
     fn character(&mut self, begin: usize) -> Result<String, Wrong> {
         self.skip('\\');
-        // The first is the character itself, even if it would end a word.
+        // The first character after the backslash is taken literally, even if it is a delimiter.
         let Some(first) = self.text[self.at..].chars().next() else {
-            return Err(self.wrong(begin, "a backslash alone is no character"));
+            return Err(self.wrong(begin, "expected a character after the backslash"));
         };
         let name_begin = self.at;
         self.skip(first);
@@ -247,10 +247,10 @@ impl<'t> Reader<'t> {
             _ if name.chars().count() == 1 => Some(first),
             _ => name.strip_prefix('u').and_then(hexadecimal).and_then(char::from_u32),
         };
-        named.map(String::from).ok_or_else(|| self.wrong(begin, "no such character"))
+        named.map(String::from).ok_or_else(|| self.wrong(begin, "unknown character name"))
     }
 
-    /// Up to what cannot be part of a number, keyword or symbol.
+    /// Consumes and returns the longest run of characters allowed in a number, keyword or symbol.
     fn word(&mut self) -> &'t str {
         let rest = &self.text[self.at..];
         let end = rest.find(|c: char| c.is_whitespace() || ",;\"()[]{}\\".contains(c)).unwrap_or(rest.len());
@@ -278,7 +278,7 @@ impl<'t> Reader<'t> {
             return Ok(number.into());
         }
         let float = digits.strip_suffix('M').unwrap_or(digits).parse::<f64>().ok();
-        // Ratios and integers beyond 64 bits keep their digits, as text.
+        // Ratios and integers that exceed 64 bits are kept as strings.
         let beyond = word.chars().all(|c| c.is_ascii_digit() || "+-/N".contains(c));
         if !beyond && !numbers::is_exact(digits.strip_suffix('M').unwrap_or(digits)) {
             return Err(self.wrong(begin, numbers::INEXACT));
@@ -286,7 +286,7 @@ impl<'t> Reader<'t> {
         match float.filter(|_| !beyond).and_then(Number::from_f64) {
             Some(number) => Ok(Value::Number(number)),
             None if beyond => Ok(Value::String(word.to_owned())),
-            None => Err(self.wrong(begin, "this is no number")),
+            None => Err(self.wrong(begin, "invalid number")),
         }
     }
 }
@@ -296,7 +296,7 @@ fn hexadecimal(digits: &str) -> Option<u32> {
     proper.then(|| u32::from_str_radix(digits, 16).ok()).flatten()
 }
 
-/// Where the value of a key stands in the text of a map.
+/// Returns the byte range of the value for `key` in the source text of a map.
 pub(super) fn field(map: &str, key: &str) -> Option<Range<usize>> {
     let entries = Reader::new(map).map().ok().flatten()?;
     entries.into_iter().find(|(name, ..)| name == key).map(|(.., span)| span)

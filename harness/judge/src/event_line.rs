@@ -1,5 +1,5 @@
-//! An event as Jepsen prints it on a line: `0 :invoke :read nil`, with blanks of any kind between the parts, and behind
-//! them whatever error there was. `history.txt` in the folders of Jepsen's store has nothing else.
+//! Parses Jepsen's one-line event format, such as `0 :invoke :read nil`. Any whitespace separates the fields, and an
+//! optional error follows them. `history.txt` in a Jepsen store directory contains only such lines.
 
 use std::ops::Range;
 
@@ -20,12 +20,12 @@ pub(super) struct Parts {
     pub kind: Kind,
     pub verb: Verb,
     pub value: Value,
-    /// What went wrong.
+    /// The error reported after the value, if any.
     pub error: Option<Value>,
 }
 
-/// Whether a line has a type of event after what is no keyword: the nemesis, `:nemesis :info`, is none of the clients,
-/// and `{:type :ok …}` is a result, not an event.
+/// Returns whether a line contains an event type, such as `:ok`, that does not follow a keyword. This excludes nemesis
+/// events (`:nemesis :info`) and checker results (`{:type :ok …}`).
 pub(super) fn looks_like_one(line: &str) -> bool {
     let words: Vec<&str> = line.split_whitespace().take(WORDS_MAX).collect();
     words.iter().enumerate().any(|(at, word)| {
@@ -35,10 +35,10 @@ pub(super) fn looks_like_one(line: &str) -> bool {
     })
 }
 
-/// Behind so many words no event begins.
+/// The number of words at the start of a line that are searched for an event.
 const WORDS_MAX: usize = 40;
 
-/// Whether a line is one of `history.txt`: a process, a type, an operation.
+/// Returns whether a line starts with a process, an event type and an operation, as lines of `history.txt` do.
 pub(super) fn is_one(line: &str) -> bool {
     let mut words = line.split_whitespace();
     let process = words.next().is_some_and(|word| word.starts_with(':') || word.parse::<u64>().is_ok());
@@ -66,8 +66,8 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
             }
             Ok(None) if line.trim_start().starts_with(':') => events.skipped += 1,
             Ok(None) => {
-                let help = "the process of a client is a number, any other a keyword such as :nemesis";
-                mistakes.add(span, "this line is no event: its process is no number", "whose?", help);
+                let help = "use a number for a client process, and a keyword such as :nemesis for any other";
+                mistakes.add(span, "this line is not an event: its process is not a number", "invalid process", help);
             }
             Err((wrong, help)) => {
                 mistakes.add(span.start + wrong.span.start..span.start + wrong.span.end, wrong.message, "here", &help);
@@ -77,10 +77,10 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
     events.finish(Format::JepsenText)
 }
 
-/// `None`: not an event of a client. A mistake comes with how to fix it.
+/// Parses one event line. Returns `None` if the event is not from a client. An error includes a help text.
 pub(super) fn parse(text: &str) -> Result<Option<Parts>, (Wrong, String)> {
     let mut reader = Reader::new(text);
-    let example = || "a line goes on like this: 0 :invoke :write 3".to_owned();
+    let example = || "an event looks like this: 0 :invoke :write 3".to_owned();
     let mut next = |what: &str| -> Result<(Value, Range<usize>), (Wrong, String)> {
         let missing = |at: usize| (Wrong { span: at..at, message: format!("the {what} is missing") }, example());
         reader.peek().map_err(|wrong| (wrong, example()))?;
@@ -95,14 +95,14 @@ pub(super) fn parse(text: &str) -> Result<Option<Parts>, (Wrong, String)> {
     let (kind, kind_at) = next("type")?;
     let (verb, verb_at) = next("operation")?;
     let (value, _) = next("value")?;
-    // Errors are whatever a client's author made them, and not always EDN.
+    // Each test client chooses its error format, which is not always valid EDN.
     let error = next("error").ok().map(|(error, _)| error);
     let name = kind.as_str().unwrap_or_default();
     let kind = Kind::from_name(name)
-        .map_err(|help| (Wrong { span: kind_at, message: format!("`{name}` is no type of event") }, help))?;
+        .map_err(|help| (Wrong { span: kind_at, message: format!("`{name}` is not an event type") }, help))?;
     let name = verb.as_str().unwrap_or_default();
     let verb = Verb::from_name(name).or(is_transaction(&value).then_some(Verb::Txn)).ok_or_else(|| {
-        let message = format!("`{name}` is no operation");
+        let message = format!("`{name}` is not a known operation");
         (Wrong { span: verb_at, message }, suggestion(name, &Verb::ALL.map(Verb::name)))
     })?;
     Ok(Some(Parts { process: process.to_string(), kind, verb, value, error }))

@@ -1,7 +1,8 @@
-//! From events (an operation is invoked, an operation is completed) to operations.
+//! Pairs invocation and completion events into operations.
 //!
-//! Time is the number of the event: the order of events is all that such a history says. A process does one thing at
-//! a time, so a completion belongs to what its process invoked last. What is never completed stays unknown.
+//! The index of an event serves as its time, because these histories record only the order of events. A process runs
+//! one operation at a time, so a completion matches the last invocation of its process. An operation that never
+//! completes has an unknown outcome.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -15,14 +16,15 @@ use super::{
     model::Verb,
 };
 
-/// One line or map of a history.
+/// An invocation or completion, parsed from one line or map of a history.
 pub(super) struct Event {
     pub process: String,
     pub kind: Kind,
     pub verb: Verb,
     pub value: Value,
     pub key: Option<Value>,
-    /// A compare-and-set that "fails" since it has found another value, rather than without effect.
+    /// Whether this `:fail` is a compare-and-set that observed a different value, as opposed to an operation that did
+    /// not run.
     pub refused: bool,
     pub span: Range<usize>,
     pub line: u32,
@@ -55,12 +57,13 @@ pub(super) struct Events {
     operations: Vec<Operation>,
     processes: Names,
     keys: Names,
-    /// Per process: the operation that it has under way.
+    /// The index of the operation in progress, for each process.
     under_way: BTreeMap<u32, usize>,
     count: u64,
-    /// What every invocation carried is a pair, `[key value]`, and at least one said so clearly.
+    /// Detects keyed values: every invocation's value must fit `[key value]`, and at least one must do so
+    /// unambiguously.
     pairs: Pairs,
-    /// What was no event of a client.
+    /// The number of lines and events skipped because they are not client events.
     pub skipped: usize,
 }
 
@@ -82,8 +85,9 @@ impl Events {
             let key = key.map(|key| self.keys.number(&plain(&key)));
             if let Some(&other) = self.under_way.get(&process) {
                 let line = self.operations[other].lines.0;
-                let message = format!("process {process_name} is still busy with what it invoked at line {line}");
-                let help = "a process does one thing at a time; after an :info it may go on under a new number";
+                let message =
+                    format!("process {process_name} is still busy with the operation it invoked at line {line}");
+                let help = "a process runs one operation at a time; after an :info it may continue under a new number";
                 mistakes.add(span, message, "invoked too early", help);
                 return;
             }
@@ -103,8 +107,8 @@ impl Events {
             return;
         }
         let Some(index) = self.under_way.remove(&process) else {
-            let message = format!("process {process_name} completes what it has not invoked");
-            mistakes.add(span, message, "nothing is under way", "is the beginning of the history missing?");
+            let message = format!("process {process_name} completes an operation that it has not invoked");
+            mistakes.add(span, message, "no matching invocation", "is the beginning of the history missing?");
             return;
         };
         let operation = &mut self.operations[index];
@@ -156,8 +160,8 @@ impl Events {
 }
 
 impl Pairs {
-    /// What `jepsen.independent` makes of values: `[key value]`. A compare-and-set's own value is a pair already; some
-    /// write its key before its two values.
+    /// Records whether an invocation's value has the `[key value]` form of `jepsen.independent`. The value of a
+    /// compare-and-set is already a pair, so its keyed form is `[key [from to]]` or `[key from to]`.
     fn see(&mut self, verb: Verb, value: &Value) {
         match (verb, value.as_array().map(Vec::as_slice)) {
             (Verb::Cas, Some([_, Value::Array(inner)])) if inner.len() == 2 => self.clear = true,

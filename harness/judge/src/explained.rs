@@ -1,5 +1,5 @@
-//! What else would explain a history that is refused: another value at the beginning, a lock without owners, a queue
-//! without order.
+//! Suggests an option under which a rejected history would pass: a different initial value, an unowned lock, or an
+//! unordered queue.
 
 use serde_json::Value;
 
@@ -13,10 +13,11 @@ use super::{
     search::Limits,
 };
 
-/// So much each object may cost once more, in steps beyond the usual.
+/// The search budget per object for each alternative check, in steps beyond the free allowance per operation.
 const BUDGET: u64 = 50_000;
 
-/// The option with which the history holds, if there is one. `offending`: the operations that have no place.
+/// Returns a command-line option under which the history is linearizable, if one is found. `offending` lists the
+/// operations that could not be linearized.
 pub(super) fn by_option(judging: &Judging<'_>, offending: &[usize]) -> Option<String> {
     let limits = Limits { budget: BUDGET.min(judging.limits.budget), ..judging.limits };
     let holds = |judging: Judging<'_>| {
@@ -41,7 +42,7 @@ pub(super) fn by_option(judging: &Judging<'_>, offending: &[usize]) -> Option<St
         .map(|value| format!("--initial {}", quoted(value)))
 }
 
-/// The values that an operation found.
+/// Returns the values that an operation observed.
 fn seen(history: &History, index: usize) -> Vec<&Value> {
     let operation = &history.operations[index];
     match operation.verb {
@@ -56,7 +57,7 @@ fn seen(history: &History, index: usize) -> Vec<&Value> {
     }
 }
 
-/// JSON as a shell takes it.
+/// Formats a JSON value as a shell argument, with quotes if needed.
 fn quoted(value: &Value) -> String {
     let json = value.to_string();
     let is_plain = json.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));

@@ -1,4 +1,4 @@
-//! A recorded history, whichever format it came in.
+//! The format-independent representation of a recorded history.
 
 use std::ops::Range;
 
@@ -15,15 +15,15 @@ use super::{
 pub struct History {
     pub format: Format,
     pub operations: Vec<Operation>,
-    /// Names, indexed by [`Operation::process`].
+    /// Process names, indexed by [`Operation::process`].
     pub processes: Vec<String>,
     /// Names of objects, indexed by [`Operation::key`].
     pub keys: Vec<String>,
-    /// The model that the history names itself.
+    /// The model declared in the history file, if any.
     pub model: Option<ModelKind>,
-    /// Lines that name another model, and where.
+    /// The model and byte range of each `kind` field that differs from `model`.
     pub other_kinds: Vec<(ModelKind, Range<usize>)>,
-    /// Lines and events that are no operations of a client, and were left out.
+    /// The number of lines and events skipped because they are not client operations.
     pub skipped: usize,
 }
 
@@ -31,46 +31,47 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation {
     pub process: u32,
-    /// Which object, if the history has several.
+    /// The object that the operation accesses, if the history has several.
     pub key: Option<u32>,
     pub verb: Verb,
-    /// What went in; what came out, for operations that return something.
+    /// The operation's argument, or its result if it returns a value.
     pub value: Value,
-    /// A compare-and-set that found another value, and said so.
+    /// Whether this is a compare-and-set that reported a value mismatch.
     pub refused: bool,
-    /// In the history's unit of time, or the number of the event if it has none.
+    /// The start time in the history's time unit, or the event index if the format has no times.
     pub start: u64,
-    /// `None` if the outcome is unknown: it may take effect at any later time.
+    /// The end time. `None` if the outcome is unknown, in which case the operation may take effect at any time after
+    /// its start.
     pub end: Option<u64>,
     pub outcome: Outcome,
-    /// The bytes of the file that tell most about it.
+    /// The byte range in the file to show in diagnostics about this operation.
     pub span: Range<usize>,
-    /// From 1: where it was invoked, and where it was completed.
+    /// The 1-based line numbers of the invocation and the completion.
     pub lines: (u32, u32),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It took effect.
+    /// The operation took effect.
     Ok,
-    /// It had no effect.
+    /// The operation had no effect.
     Failed,
-    /// Nobody knows.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
-/// How a history is written.
+/// The file format of a history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// One JSON object per operation and line.
+    /// JSON Lines, with one object per operation.
     Jsonl,
-    /// Jepsen's history: a map per event.
+    /// Jepsen's EDN history, with one map per event.
     JepsenEdn,
-    /// The same events as JSON: in an array, or one after the other.
+    /// Jepsen's events as JSON objects, in an array or concatenated.
     JepsenJson,
-    /// `history.txt` in the folders of Jepsen's store: a line per event.
+    /// `history.txt` from a Jepsen store directory, with one line per event.
     JepsenText,
-    /// The logs among Porcupine's test data: lines of a Jepsen log, or maps with a key each.
+    /// The formats of Porcupine's test data: Jepsen log lines, or EDN maps with a `:key`.
     Porcupine,
 }
 
@@ -91,7 +92,7 @@ impl Format {
         Self::ALL.into_iter().find(|format| format.name() == name)
     }
 
-    /// What times count.
+    /// Returns the word that labels start and end times in messages.
     pub(super) fn unit(self) -> &'static str {
         match self {
             Self::Jsonl => "time",
@@ -99,16 +100,17 @@ impl Format {
         }
     }
 
-    /// Whether a read that returned `nil` says nothing, as Knossos has it.
+    /// Returns whether this format treats a read of `nil` as having an unknown result, as Knossos does.
     pub(super) fn nil_is_unknown(self) -> bool {
         matches!(self, Self::JepsenEdn | Self::JepsenJson | Self::JepsenText)
     }
 }
 
 impl History {
-    /// What to compare it with: what was asked for, what it says, or else the simplest model that has its operations.
+    /// Returns the model to check against: `requested`, else the model declared in the history, else the simplest model
+    /// that supports its operations.
     pub fn model(&self, asked: Option<ModelKind>) -> ModelKind {
-        // Knossos' mutex, by which Jepsen's histories are judged, asks nobody who holds it.
+        // Jepsen checks histories with the Knossos mutex, which does not track its holder.
         let as_knossos = |model| match model {
             ModelKind::Mutex if self.format.nil_is_unknown() => ModelKind::UnownedMutex,
             model => model,
@@ -116,12 +118,13 @@ impl History {
         asked.map(as_knossos).or(self.model).unwrap_or_else(|| ModelKind::infer(&self.operations, self.format))
     }
 
-    /// Per operation that its process began while another of its own was under way: it, and the other one.
+    /// Returns index pairs `(later, earlier)` where a process started an operation while its earlier operation was
+    /// still in progress.
     ///
-    /// After an operation of unknown outcome a process may go on.
+    /// A process may continue after an operation with an unknown outcome.
     pub(super) fn overlaps(&self) -> Vec<(usize, usize)> {
         let mut order: Vec<usize> = (0..self.operations.len()).collect();
-        // Of what begins at one time, what ends first has come first: clocks may be coarse.
+        // Clocks may be coarse, so operations with equal start times are ordered by end time.
         order.sort_by_key(|&index| {
             let Operation { process, start, end, .. } = self.operations[index];
             (process, start, end.unwrap_or(start), index)
@@ -142,7 +145,7 @@ impl History {
         overlaps
     }
 
-    /// An operation as a person writes it: `read → 3`, `write 3 (unknown)`.
+    /// Formats an operation for display: `read → 3`, `write 3 (unknown)`.
     pub fn describe(&self, index: usize) -> String {
         let operation = &self.operations[index];
         let (name, value) = (operation.verb.name(), &operation.value);
@@ -174,7 +177,7 @@ impl History {
         }
     }
 
-    /// From when to when: `time 10 to 25`, `event 3 to the end`.
+    /// Formats an operation's time range: `time 10 to 25`, or `event 3 on` if it has no end.
     pub fn when(&self, index: usize) -> String {
         let operation = &self.operations[index];
         let unit = self.format.unit();
@@ -184,23 +187,24 @@ impl History {
         }
     }
 
-    /// Where it stands: `line 3`, `lines 3 and 8`.
+    /// Formats an operation's location in the file: `line 3`, `lines 3 and 8`.
     pub fn lines(&self, index: usize) -> String {
         let (from, to) = self.operations[index].lines;
         if from == to { format!("line {from}") } else { format!("lines {from} and {to}") }
     }
 
-    /// The bytes of `text` in which an operation's value stands, or all of the operation.
+    /// Returns the byte range of an operation's value in `text`. Falls back to the whole operation.
     pub(super) fn value_span(&self, text: &str, index: usize) -> Range<usize> {
         self.field_span(text, index, "value", "value")
     }
 
-    /// The bytes of `text` in which an operation's name stands, or all of the operation.
+    /// Returns the byte range of an operation's name in `text`. Falls back to the whole operation.
     pub(super) fn verb_span(&self, text: &str, index: usize) -> Range<usize> {
         self.field_span(text, index, "operation", "f")
     }
 
-    /// `json` and `edn`: what the field is called.
+    /// Returns the byte range of one field of an operation. The field is named `json` in Ferret's format and `edn` in
+    /// Jepsen's formats.
     fn field_span(&self, text: &str, index: usize, json: &str, edn: &str) -> Range<usize> {
         let span = self.operations[index].span.clone();
         let Some(operation) = text.get(span.clone()) else { return span };
@@ -213,7 +217,7 @@ impl History {
     }
 }
 
-/// Numbers names in the order in which they first come.
+/// Interns names, assigning ids in order of first appearance.
 #[derive(Default)]
 pub(super) struct Names {
     numbers: std::collections::BTreeMap<String, u32>,
@@ -232,7 +236,7 @@ impl Names {
     }
 }
 
-/// A value as a name: text without its quotes.
+/// Converts a JSON value to a name. Strings are returned without quotes.
 pub(super) fn plain(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),

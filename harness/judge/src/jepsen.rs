@@ -1,11 +1,11 @@
-//! Jepsen's history: one map per event, all in one vector or one after the other, as EDN or as JSON.
+//! Parses Jepsen histories in EDN or JSON. Each event is a map, and the maps are in one vector or concatenated.
 //!
-//! `:type` is `:invoke`, `:ok`, `:fail` (it had no effect) or `:info` (nobody knows), `:f` the operation, `:value` its
-//! argument or result, `:process` a number. Events of processes with a keyword in place of a number (the nemesis) are
-//! skipped and counted. [`jepsen_json`](super::jepsen_json) finds the maps in JSON.
-//! <https://github.com/jepsen-io/history> describes the structure.
+//! `:type` is `:invoke`, `:ok`, `:fail` (no effect) or `:info` (unknown outcome). `:f` is the operation, `:value` its
+//! argument or result, and `:process` a number. Events whose process is a keyword (the nemesis) are skipped and
+//! counted. [`jepsen_json`](super::jepsen_json) extracts the maps from JSON. <https://github.com/jepsen-io/history>
+//! describes the structure.
 //!
-//! The maps with a `:key` among Porcupine's test data are the same, but that a missing value reads as `""`.
+//! The maps with a `:key` in Porcupine's test data have the same structure, except that a missing value reads as `""`.
 
 use std::ops::Range;
 
@@ -51,7 +51,7 @@ fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes:
                     None => break,
                     Some(more) => {
                         let at = reader.position();
-                        let message = "the history is closed, but the file goes on".to_owned();
+                        let message = "unexpected text after the end of the history".to_owned();
                         return Err(Wrong { span: at..at + more.len_utf8(), message });
                     }
                 }
@@ -76,14 +76,14 @@ fn read_maps(text: &str, reader: &mut Reader<'_>, events: &mut Events, mistakes:
 }
 
 pub(super) struct Mistake {
-    /// `None`: the whole event.
+    /// The byte range of the error, or `None` for the whole event.
     pub at: Option<Range<usize>>,
     pub message: String,
     pub label: &'static str,
     pub help: String,
 }
 
-/// How a map writes its keys and its keywords.
+/// The syntax of the keys and keywords in an event map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Syntax {
     Edn,
@@ -91,7 +91,7 @@ pub(super) enum Syntax {
 }
 
 impl Syntax {
-    /// A field with an example of its value: `:f :read`, `"f": "read"`.
+    /// Formats a field and an example value in this syntax: `:f :read` or `"f": "read"`.
     fn field(self, name: &str, value: &str) -> String {
         match self {
             Self::Edn => format!(":{name} {value}"),
@@ -102,12 +102,13 @@ impl Syntax {
         }
     }
 
-    /// Whose event it is; `None`: not a client's. `raw`: how the file writes it.
+    /// Returns the name of an event's process, or `None` if it is not a client. `raw` is the source text of the field's
+    /// value.
     fn process(self, process: &Value, raw: &str) -> Result<Option<String>, ()> {
         match (self, process) {
             (_, Value::Number(number)) => Ok(Some(number.to_string())),
             (Self::Edn, _) if raw.starts_with(':') => Ok(None),
-            // JSON has no keywords: only a name can tell who is no client.
+            // JSON has no keywords, so non-client processes are recognized by name.
             (Self::Json, Value::String(name)) if name.starts_with(':') || name == "nemesis" => Ok(None),
             (Self::Json, Value::String(name)) if !name.is_empty() => Ok(Some(name.clone())),
             _ => Err(()),
@@ -115,7 +116,7 @@ impl Syntax {
     }
 }
 
-/// `None`: an event of the nemesis.
+/// Builds an event from the entries of a map. Returns `None` for a nemesis event.
 pub(super) fn event(
     text: &str,
     entries: Entries,
@@ -147,9 +148,9 @@ pub(super) fn event(
         Err(()) => {
             return Err(Mistake {
                 at: Some(process_at),
-                message: "the :process of an event is no number".to_owned(),
-                label: "whose?",
-                help: "the process of a client is a number, any other a keyword such as :nemesis".to_owned(),
+                message: "the :process of an event is not a number".to_owned(),
+                label: "invalid process",
+                help: "use a number for a client process, and a keyword such as :nemesis for any other".to_owned(),
             });
         }
     };
@@ -169,9 +170,9 @@ pub(super) fn event(
         label: "unknown operation",
         help: suggestion(&word(&verb), &Verb::ALL.map(Verb::name)),
     })?;
-    // Nothing that came out is written as nil; an invocation of a read has nothing to say.
+    // A completed read must have a value, with nil for an empty result. The invocation of a read needs no value.
     if kind == Kind::Ok && verb.returns() && value.is_none() {
-        let nothing = if syntax == Syntax::Edn { "nil, if nothing came out" } else { "null, if nothing came out" };
+        let nothing = if syntax == Syntax::Edn { "nil, for an empty result" } else { "null, for an empty result" };
         return Err(missing("value", nothing));
     }
     if kind == Kind::Invoke && verb.takes() && value.is_none() {

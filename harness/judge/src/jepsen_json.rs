@@ -1,5 +1,6 @@
-//! Jepsen's events as JSON: `{"process": 0, "type": "invoke", "f": "write", "value": 1}`, one after the other (as in
-//! JSON Lines) or in one array. What they mean is the same as in EDN, and [`jepsen`](super::jepsen) has it.
+//! Parses Jepsen events in JSON, such as `{"process": 0, "type": "invoke", "f": "write", "value": 1}`. The objects are
+//! concatenated (as in JSON Lines) or in one array. [`jepsen`](super::jepsen) interprets them in the same way as EDN
+//! events.
 
 use std::ops::Range;
 
@@ -43,7 +44,7 @@ fn read_objects(text: &str, events: &mut Events, mistakes: &mut Mistakes) -> Res
                 "" => break,
                 rest => {
                     let more = text.len() - rest.len();
-                    return Err((more..more + 1, "the history is closed, but the file goes on".to_owned()));
+                    return Err((more..more + 1, "unexpected text after the end of the history".to_owned()));
                 }
             },
             Some(_) => {}
@@ -57,7 +58,7 @@ fn read_objects(text: &str, events: &mut Events, mistakes: &mut Mistakes) -> Res
                 let place = at + offset(&text[at..], error.line(), error.column());
                 return Err((
                     place..place + text[place..].chars().next().map_or(0, char::len_utf8),
-                    "this is no JSON object".to_owned(),
+                    "this is not a JSON object".to_owned(),
                 ));
             }
             None => break,
@@ -73,7 +74,7 @@ fn read_objects(text: &str, events: &mut Events, mistakes: &mut Mistakes) -> Res
     Ok(())
 }
 
-/// `None`: an event of the nemesis.
+/// Builds an event from a JSON object. Returns `None` for a nemesis event.
 fn event(
     text: &str,
     object: Map<String, Value>,
@@ -104,7 +105,7 @@ fn event(
     jepsen::event(text, entries, span.clone(), line, Syntax::Json)
 }
 
-/// The byte at a place as serde tells it, from 1: the last one that it read.
+/// Converts the 1-based line and column of a serde error to the offset of the last character that serde read.
 fn offset(text: &str, line: usize, column: usize) -> usize {
     let begin: usize = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
     let mut at = (begin + column.saturating_sub(1)).min(text.len());

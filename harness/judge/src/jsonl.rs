@@ -1,4 +1,4 @@
-//! Ferret's own line format: one JSON object per operation and line, in any order. `ferret judge --help` documents it.
+//! Parses Ferret's JSON Lines format: one operation per line, in any order. `ferret judge --help` documents the format.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -42,7 +42,7 @@ struct Line<'t> {
     _note: IgnoredAny,
 }
 
-/// Tells `null`, which says something, from a field that is not there.
+/// Deserializes an explicit `null` as `Some`, to distinguish it from a missing field.
 fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Value>, D::Error> {
     Value::deserialize(value).map(Some)
 }
@@ -81,23 +81,23 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
             break;
         }
         let help = "give its key, or \"key\": null if it has none";
-        mistakes.add(span, "this line has no `key`, and others have one", "of which key?", help);
+        mistakes.add(span, "this line has no `key`, and others have one", "missing key", help);
     }
     (history.processes, history.keys) = (processes.names, keys.names.names);
     name_transactions(&mut history.operations);
     history
 }
 
-/// What lines say about keys.
+/// The keys found in the lines read so far.
 #[derive(Default)]
 struct Keys {
     names: Names,
-    /// The lines that say nothing.
+    /// The byte ranges of the lines without a `key` field.
     missing: Vec<Range<usize>>,
 }
 
 struct Mistake {
-    /// Within the line; `None`: all of it.
+    /// The byte range of the error within the line, or `None` for the whole line.
     at: Option<Range<usize>>,
     message: String,
     label: String,
@@ -138,9 +138,8 @@ fn operation(
     }
     if line.result.is_some() && verb != Verb::Cas {
         let message = format!("`{}` has no result", verb.name());
-        let help =
-            "only a cas answers whether it found its value; what had no effect has the outcome `fail`".to_owned();
-        return Err(at_value("result", message, "not of this operation", help));
+        let help = "only a cas has a `result`; use the outcome `fail` for an operation that had no effect".to_owned();
+        return Err(at_value("result", message, "not valid for this operation", help));
     }
     let outcome = match &*line.outcome {
         "ok" => Outcome::Ok,
@@ -156,13 +155,13 @@ fn operation(
         (Outcome::Ok, None) => {
             let message = "an operation whose outcome is ok has no end".to_owned();
             let help = "give its end, or say that its outcome is unknown".to_owned();
-            return Err(at_value("outcome", message, "ok since when?", help));
+            return Err(at_value("outcome", message, "requires `end`", help));
         }
         (_, end) => end,
     };
     if let Some(end) = end.filter(|end| *end < line.start) {
         let message = format!("an operation ends at {end}, before it starts at {}", line.start);
-        return Err(at_value("end", message, "too early", "are start and end in one unit?".to_owned()));
+        return Err(at_value("end", message, "too early", "do start and end use the same unit?".to_owned()));
     }
     let told = match outcome {
         Outcome::Ok => verb.takes() || verb.returns(),
@@ -171,11 +170,11 @@ fn operation(
     };
     if told && line.value.is_none() {
         let (message, help) = if verb.returns() {
-            (format!("a `{}` that is ok has no value", verb.name()), "say what came out, \"value\": null for nothing")
+            (format!("a `{}` that is ok has no value", verb.name()), "add the result, or \"value\": null for nothing")
         } else {
-            (format!("a `{}` has no value", verb.name()), "say what went in, \"value\": null for nothing")
+            (format!("a `{}` has no value", verb.name()), "add the argument, or \"value\": null for nothing")
         };
-        return Err(at_value("operation", message, "value?", help.to_owned()));
+        return Err(at_value("operation", message, "missing value", help.to_owned()));
     }
     if line.key.is_none() {
         keys.missing.push(span.clone());
@@ -195,7 +194,7 @@ fn operation(
     })
 }
 
-/// Refuses numbers that two different ones might become.
+/// Rejects numbers that would be rounded, because two different numbers could then compare equal.
 fn check_numbers(text: &str) -> Result<(), Mistake> {
     if numbers::inexact(text).is_some() {
         for (name, at) in ["process", "key", "value"].into_iter().filter_map(|name| Some((name, field(text, name)?.1)))
@@ -213,7 +212,7 @@ fn check_numbers(text: &str) -> Result<(), Mistake> {
     Ok(())
 }
 
-/// What serde refused, said for people: the field rather than the type.
+/// Converts a serde error to a user-facing error that names the field instead of the Rust type.
 fn diagnose(text: &str, error: &serde_json::Error) -> Mistake {
     let plain = |at: Option<Range<usize>>, message: String, label: &str, help: String| Mistake {
         at,
@@ -229,9 +228,9 @@ fn diagnose(text: &str, error: &serde_json::Error) -> Mistake {
         let width = line[at..].chars().next().map_or(0, char::len_utf8);
         if line.starts_with('[') {
             let help = "take them out of their array: jq -c '.[]' FILE | ferret judge -".to_owned();
-            return plain(Some(0..1), "operations stand one on a line, not in an array".to_owned(), "here", help);
+            return plain(Some(0..1), "expected one operation per line, found an array".to_owned(), "here", help);
         }
-        return plain(Some(at..at + width), "this line is no JSON object".to_owned(), "here", example());
+        return plain(Some(at..at + width), "this line is not a JSON object".to_owned(), "here", example());
     };
     if let Some(name) = object.keys().find(|name| !FIELDS.contains(&name.as_str())) {
         let at = field(text, name).map(|(key, _)| key);
@@ -245,19 +244,20 @@ fn diagnose(text: &str, error: &serde_json::Error) -> Mistake {
     let at = |name: &str| field(text, name).map(|(_, value)| value);
     for name in ["start", "end"] {
         if object.get(name).is_some_and(|value| !value.is_null() && !value.is_u64()) {
-            let help = "a whole number from 0 on, in any unit: nanoseconds since the beginning, for example".to_owned();
-            return plain(at(name), format!("`{name}` is no time"), "no whole number", help);
+            let help = "use a non-negative integer in any unit, such as nanoseconds since the start".to_owned();
+            return plain(at(name), format!("`{name}` is not a valid time"), "expected a non-negative integer", help);
         }
     }
     for name in ["kind", "operation", "outcome"] {
         if object.get(name).is_some_and(|value| !value.is_string()) {
-            return plain(at(name), format!("`{name}` is no text"), "not in quotes", example());
+            return plain(at(name), format!("`{name}` is not a string"), "not in quotes", example());
         }
     }
     plain(None, error.to_string(), "in this line", example())
 }
 
-/// Where a field of a JSON object stands: its key, and its value. `None` if it has none of that name.
+/// Returns the byte ranges of a field's key and value in the text of a JSON object, or `None` if there is no such
+/// field.
 pub(super) fn field(object: &str, name: &str) -> Option<(Range<usize>, Range<usize>)> {
     let bytes = object.as_bytes();
     let (mut depth, mut at) = (0_u32, 0);

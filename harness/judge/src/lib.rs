@@ -1,8 +1,8 @@
-//! Linearizability of recorded histories from anywhere: `ferret judge`.
+//! Checks recorded histories from any system for linearizability (`ferret judge`).
 //!
-//! The way of a file: [`detect`] recognizes its format, and `jsonl`, `jepsen`, `jepsen_json`, `event_line` or
-//! `porcupine` make a [`History`] of it; [`judge`] partitions it into objects and decides each: by a sweep where values
-//! are distinct (queues, registers, sets), by a graph (lists), or else by a search.
+//! [`detect`] recognizes the file's format. `jsonl`, `jepsen`, `jepsen_json`, `event_line` or `porcupine` parses it
+//! into a [`History`]. [`judge`] partitions the history into objects and checks each. Queues, registers and sets with
+//! distinct values use a sweep, lists use a dependency graph, and all other objects use a backtracking search.
 
 mod agenda;
 mod cell;
@@ -56,14 +56,17 @@ use serde_json::Value;
 /// The default of [`Options::budget`].
 pub const BUDGET: u64 = 5_000_000;
 
-/// How to judge.
+/// Options for checking a history.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What to compare with; `None`: what the history says, or else the simplest model that has its operations.
+    /// The model to check against. Defaults to the model declared in the history, or else the simplest model that
+    /// supports its operations.
     pub model: Option<ModelKind>,
-    /// What registers hold before the first write; `None`: nothing (`null`), or `""` in Porcupine's maps.
+    /// The value of a register before the first write. Defaults to `null`, or to `""` in Porcupine's key-value
+    /// histories.
     pub initial: Option<Value>,
-    /// Per object: attempts to place an operation, beyond a hundred per operation.
+    /// The search budget for each object: the number of attempts to linearize an operation, in addition to 100 free
+    /// attempts per operation.
     pub budget: u64,
 }
 
@@ -73,15 +76,15 @@ impl Default for Options {
     }
 }
 
-/// What is known about a history. The worst comes last.
+/// The result of checking a history. Variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verdict {
     Holds,
     /// There was nothing to check.
     Vacuous,
-    /// The user stopped it.
+    /// The user interrupted the check.
     Incomplete,
-    /// A budget was spent.
+    /// The check reached no result, usually because the search budget ran out.
     Undecided,
     Violated,
 }
@@ -102,30 +105,30 @@ impl Verdict {
 pub struct Judgement {
     pub model: ModelKind,
     pub verdict: Verdict,
-    /// How many operations were checked: all but the failed ones, and those that tell nothing.
+    /// The number of operations checked. Failed operations and reads without a result are not counted.
     pub checked: usize,
-    /// How many operations of the history are of unknown outcome.
+    /// The number of operations with an unknown outcome.
     pub unknown: usize,
-    /// How many reads returned nothing, which was taken to say nothing, as Knossos does.
+    /// The number of reads that returned nil and were ignored, as in Knossos.
     pub nil_reads: usize,
-    /// How many objects were judged apart.
+    /// The number of independently checked objects.
     pub objects: usize,
-    /// The keys of objects that are not what the model says; one that has no key is called by the model.
+    /// The keys of the objects that violate the model. An object without a key is listed under the model's name.
     pub violated: Vec<String>,
-    /// The keys of objects whose budget was spent.
+    /// The keys of the objects for which the check reached no result.
     pub undecided: Vec<String>,
-    /// Why it does not hold, of the first object that is to blame.
+    /// Why the history did not pass, for the first object with the worst verdict.
     pub explanation: Option<String>,
-    /// Indices of the operations that have no place.
+    /// Indices of the operations that cannot be linearized.
     pub offending: Vec<usize>,
-    /// Indices of the operations that show it, among them the offending ones, in the order of time.
+    /// Indices of the operations that demonstrate the violation, including `offending`, in time order.
     pub witness: Vec<usize>,
 }
 
-/// Reads the history in `text`, which came from `path`.
+/// Parses the history in `text`, which was read from `path`.
 ///
 /// # Errors
-/// What is wrong with it, in the order of the file.
+/// Returns the parse errors in file order.
 pub fn read(path: &str, text: &str, format: Format) -> Result<History, Vec<Problem>> {
     let mut mistakes = Mistakes::default();
     let history = match format {
@@ -138,10 +141,11 @@ pub fn read(path: &str, text: &str, format: Format) -> Result<History, Vec<Probl
     if mistakes.is_empty() { Ok(history) } else { Err(mistakes.into_problems(path, text)) }
 }
 
-/// Judges a history that was read from `text` at `path`. `stop` makes it come to its end early.
+/// Checks a history that was parsed from `text` at `path`. Setting `stop` interrupts the check.
 ///
 /// # Errors
-/// Operations that the model does not have, or not with such values; lines of another kind, if no model was asked for.
+/// Fails if the model does not support an operation or its value. Also fails if lines declare different kinds and
+/// `options` names no model.
 pub fn judge(
     path: &str,
     text: &str,
@@ -163,7 +167,8 @@ pub fn judge(
         let help = "a history has one kind: split the file, or name the model with --model";
         mistakes.add(at.clone(), message, "another kind", help);
     }
-    // The events of other formats are read so. Publishers do not wait for confirms, and a queue asks nobody who he is.
+    // Reject overlapping operations of one process. The parsers of the other formats already do so. Queues are exempt,
+    // because publishers do not wait for confirms and the queue model ignores processes.
     if history.format == Format::Jsonl && !model.is_queue() {
         for (index, other) in history.overlaps() {
             if mistakes.are_enough() {
@@ -172,8 +177,8 @@ pub fn judge(
             let operation = &history.operations[index];
             let process = &history.processes[operation.process as usize];
             let (line, when) = (history.lines(other), history.when(other));
-            let message = format!("process {process} is still busy with what it began at {line} ({when})");
-            let help = "a process does one thing at a time: give whatever is done meanwhile a process of its own";
+            let message = format!("process {process} is still busy with the operation it began at {line} ({when})");
+            let help = "a process runs one operation at a time: use a separate process for each concurrent operation";
             mistakes.add(operation.span.clone(), message, "begun too early", help);
         }
     }
@@ -202,14 +207,14 @@ pub fn judge(
     if judgement.checked == 0 {
         judgement.verdict = Verdict::Vacuous;
     } else if !judging.anything_came_back() {
-        judgement.raise(Verdict::Vacuous, "nothing came back that could contradict what went in".to_owned());
+        judgement.raise(Verdict::Vacuous, "no operation returned a result that could be checked".to_owned());
     }
     for (name, _, decision) in decisions {
         let name = if name.is_empty() { model.name().to_owned() } else { name };
         match decision {
             Decision::Holds => {}
             Decision::Stopped => {
-                judgement.raise(Verdict::Incomplete, "it was stopped before its end".to_owned());
+                judgement.raise(Verdict::Incomplete, "the check was interrupted".to_owned());
             }
             Decision::Undecided(why) => {
                 judgement.undecided.push(name);
@@ -236,7 +241,7 @@ pub fn judge(
 }
 
 impl Judgement {
-    /// Takes over a worse verdict; whether it was worse.
+    /// Replaces the verdict and the explanation if `verdict` is worse. Returns whether it was worse.
     fn raise(&mut self, verdict: Verdict, why: String) -> bool {
         let worse = verdict > self.verdict;
         if worse {

@@ -1,7 +1,7 @@
-//! Micro-operations, which transactions are made of: `["r", key, value]`, `["w", key, value]`, `["append", key,
-//! value]`.
+//! Parses the micro-operations of a transaction: `["r", key, value]`, `["w", key, value]` and `["append", key, value]`.
 //!
-//! Jepsen's tests call what has them `:txn`, but also `:read` and `:write`: the value tells, not the name.
+//! Jepsen tests name transactions `:txn`, `:read` or `:write`, so a transaction is recognized by its value, not by its
+//! name.
 
 use serde_json::Value;
 
@@ -14,14 +14,14 @@ pub(super) enum Kind {
     Append,
 }
 
-/// A read without a value is one whose result is not known yet.
+/// One read, write or append in a transaction. A read has no value while its result is unknown.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct MicroOperation<'v> {
     pub kind: Kind,
     pub key: &'v Value,
     pub value: &'v Value,
-    /// It is written as Knossos does (`:read`), where a read of nil says nothing. To Elle (`:r`) it says that there was
-    /// nothing.
+    /// Whether this is a Knossos-style `:read`, where nil means an unknown result. In an Elle-style `:r`, nil means
+    /// that the key had no value.
     pub of_knossos: bool,
 }
 
@@ -44,7 +44,8 @@ fn parse_one(value: &Value) -> Option<MicroOperation<'_>> {
     Some(MicroOperation { kind, key, value, of_knossos: name == "read" })
 }
 
-/// The micro-operations of a transaction; `None` if `value` is none. Nothing at all is a transaction that does nothing.
+/// Returns the micro-operations of a transaction, or `None` if `value` is not a transaction. `null` is an empty
+/// transaction.
 pub(super) fn parse(value: &Value) -> Option<Vec<MicroOperation<'_>>> {
     match value {
         Value::Null => Some(Vec::new()),
@@ -53,12 +54,12 @@ pub(super) fn parse(value: &Value) -> Option<Vec<MicroOperation<'_>>> {
     }
 }
 
-/// Whether `value` cannot be anything but a list of micro-operations.
+/// Returns whether `value` is a non-empty list of micro-operations.
 pub(super) fn is_transaction(value: &Value) -> bool {
     value.as_array().is_some_and(|items| !items.is_empty() && items.iter().all(|item| parse_one(item).is_some()))
 }
 
-/// Whether `value` is a transaction of lists: it appends something, or found a list.
+/// Returns whether `value` is a transaction that appends to a list or reads a list.
 pub(super) fn has_lists(value: &Value) -> bool {
     let of_list = |one: &MicroOperation<'_>| one.kind == Kind::Append || one.kind == Kind::Read && one.value.is_array();
     parse(value).is_some_and(|all| all.iter().any(of_list))
@@ -69,18 +70,19 @@ pub(super) fn writes(value: &Value) -> bool {
     parse(value).is_some_and(|all| all.iter().any(|one| one.kind == Kind::Write))
 }
 
-/// Whether `value` is a transaction that reads something. `nil_is_unknown`: see [`MicroOperation::of_knossos`].
+/// Returns whether `value` is a transaction that contains a read. If `nil_is_unknown` is set, Knossos-style reads of
+/// nil do not count.
 pub(super) fn reads(value: &Value, nil_is_unknown: bool) -> bool {
     let says = |one: &MicroOperation<'_>| !(nil_is_unknown && one.of_knossos && one.value.is_null());
     parse(value).is_some_and(|all| all.iter().any(|one| one.kind == Kind::Read && says(one)))
 }
 
-/// Names transactions as such that are called reads and writes. Others keep their names, so that a history of both is
-/// refused.
+/// Changes the verb to `txn` for reads, writes and appends whose value is a transaction. Other operations keep their
+/// verb, so a mixed history is rejected.
 pub(super) fn name_transactions(operations: &mut [Operation]) {
     let reads_or_writes = |operation: &Operation| matches!(operation.verb, Verb::Read | Verb::Write | Verb::Append);
     let is_one = |operation: &Operation| reads_or_writes(operation) && is_transaction(&operation.value);
-    // The elements of a set may look like anything.
+    // Skip histories with `add` operations, because set elements can look like micro-operations.
     if !operations.iter().any(is_one) || operations.iter().any(|operation| operation.verb == Verb::Add) {
         return;
     }

@@ -1,4 +1,4 @@
-//! What is wrong with a history file, gathered until there is enough to fix.
+//! Collects the errors found in a history file, up to a limit.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use ferret_text::problem::{Problem, Problems};
 
 use super::shortened::{Excerpt, excerpt, shortened};
 
-/// After so many mistakes the rest is probably of the same kind.
+/// Parsing stops after this many errors, because further errors are probably similar.
 const MISTAKES_MAX: usize = 10;
 
 #[derive(Default)]
@@ -22,10 +22,10 @@ struct Mistake {
 }
 
 impl Mistakes {
-    /// Notes a mistake. `label` stands under the caret; `help` says how to fix it.
+    /// Records an error. `label` is shown under the caret, and `help` explains the fix.
     pub fn add(&mut self, span: Range<usize>, message: impl Into<String>, label: impl Into<String>, help: &str) {
         let help = (!help.is_empty()).then(|| help.to_owned());
-        // What they quote may be as long as the file.
+        // Truncate the message and the label, because they may quote input of any length.
         let [message, label] = [message.into(), label.into()].map(|text| shortened(&text));
         self.found.push(Mistake { span, message, label, help });
     }
@@ -38,7 +38,7 @@ impl Mistakes {
         self.found.is_empty()
     }
 
-    /// With their places in the file at `path`, in order.
+    /// Converts the errors to diagnostics for the file at `path`, sorted by position.
     pub fn into_problems(self, path: &str, text: &str) -> Vec<Problem> {
         let mut found = self.found;
         found.sort_by_key(|mistake| (mistake.span.start, mistake.span.len()));

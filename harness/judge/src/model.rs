@@ -1,4 +1,4 @@
-//! The sequential objects that a history can be compared with, and their operations.
+//! The sequential models that a history can be checked against, and their operations.
 
 use serde_json::Value;
 
@@ -7,23 +7,23 @@ use super::{
     micro_operations,
 };
 
-/// A sequential object to compare a history with.
+/// A sequential model to check a history against.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ModelKind {
     Queue,
-    /// Whatever is in it may come out next.
+    /// A queue in which a dequeue may return any queued value.
     UnorderedQueue,
     Register,
     CasRegister,
     MultiRegister,
     /// A lock that only its holder can release.
     Mutex,
-    /// A lock that anybody can release, as Knossos has it.
+    /// A lock that any process can release, as in Knossos.
     UnownedMutex,
     KeyValue,
     Counter,
     Set,
-    /// Lists that transactions append to and read, as Elle has them.
+    /// Lists that transactions append to and read, as in Elle.
     ListAppend,
 }
 
@@ -62,7 +62,7 @@ impl ModelKind {
         Self::ALL.into_iter().find(|model| model.name() == name)
     }
 
-    /// The operations that it has.
+    /// Returns the operations that this model supports.
     pub fn verbs(self) -> &'static [Verb] {
         use Verb::*;
         match self {
@@ -76,7 +76,7 @@ impl ModelKind {
         }
     }
 
-    /// Whether it holds something from the beginning that can be chosen.
+    /// Returns whether this model has a configurable initial value.
     pub fn has_initial(self) -> bool {
         let no_choice = matches!(self, Self::Mutex | Self::UnownedMutex | Self::Set | Self::ListAppend);
         !no_choice && !self.is_queue()
@@ -86,7 +86,7 @@ impl ModelKind {
         matches!(self, Self::Queue | Self::UnorderedQueue)
     }
 
-    /// What it holds from the beginning if nobody chooses.
+    /// Returns the default initial value of this model.
     pub(super) fn initial(self, format: Format) -> Value {
         match self {
             Self::Counter => 0.into(),
@@ -95,7 +95,8 @@ impl ModelKind {
         }
     }
 
-    /// The simplest model that has all of `operations`' verbs, or else one that has the first.
+    /// Returns the simplest model that supports all `operations`. Falls back to a model that supports the first
+    /// operation.
     pub(super) fn infer(operations: &[Operation], format: Format) -> Self {
         let order = [Self::Register, Self::CasRegister, Self::KeyValue, Self::Queue, Self::Mutex, Self::MultiRegister];
         let order = order.into_iter().chain([Self::Counter]);
@@ -104,7 +105,7 @@ impl ModelKind {
         let simplest = order.clone().find(fits).or_else(|| order.clone().find(has_first)).unwrap_or(Self::Register);
         let any = |is: fn(&Operation) -> bool| operations.iter().any(is);
         match simplest {
-            // Nobody knows who holds it: a process of Jepsen's that crashed goes on under another number.
+            // The holder cannot be tracked, because a crashed Jepsen process continues under a new number.
             Self::Mutex if format != Format::Jsonl => Self::UnownedMutex,
             Self::MultiRegister
                 if any(|operation| micro_operations::has_lists(&operation.value))
@@ -112,7 +113,7 @@ impl ModelKind {
             {
                 Self::ListAppend
             }
-            // Nothing was added to a set yet.
+            // A history with only reads that return lists is a set to which nothing was added yet.
             Self::Register if !any(|one| one.verb != Verb::Read) && any(|one| one.value.is_array()) => Self::Set,
             Self::Counter
                 if any(|one| one.verb == Verb::Read && one.outcome == Outcome::Ok && one.value.is_array()) =>
@@ -125,7 +126,7 @@ impl ModelKind {
     }
 }
 
-/// What an operation does.
+/// The type of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verb {
     Read,
@@ -141,7 +142,7 @@ pub enum Verb {
     Drain,
     Acquire,
     Release,
-    /// To a counter, or to a set.
+    /// Adds an amount to a counter or an element to a set.
     Add,
     /// Reads and writes of several registers or lists at once.
     Txn,
@@ -188,12 +189,12 @@ impl Verb {
         Self::ALL.into_iter().find(|verb| verb.name() == name)
     }
 
-    /// Whether its value is what goes in.
+    /// Returns whether the operation's value is its argument.
     pub(super) fn takes(self) -> bool {
         matches!(self, Self::Write | Self::Cas | Self::Put | Self::Append | Self::Enqueue | Self::Add | Self::Txn)
     }
 
-    /// Whether its value is what came out.
+    /// Returns whether the operation's value is its result.
     pub(super) fn returns(self) -> bool {
         matches!(self, Self::Read | Self::Get | Self::Dequeue | Self::Drain)
     }

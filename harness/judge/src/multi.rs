@@ -1,6 +1,6 @@
-//! Several registers that are read and written together: `[["r", key, value], ["w", key, value], …]`.
+//! The model of transactions over several registers: `[["r", key, value], ["w", key, value], …]`.
 //!
-//! Registers that no transaction names together, directly or through others, are independent objects.
+//! Registers are independent objects unless transactions connect them, directly or transitively.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use super::{
     values::Values,
 };
 
-/// Registers and values by number.
+/// One read or write in a transaction. Keys and values are interned ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Access {
     Read { key: u32, value: u32 },
@@ -33,7 +33,7 @@ pub(super) type Action = Vec<Access>;
 
 pub(super) struct Registers<'v> {
     pub initial: u32,
-    /// What is not here is initial.
+    /// The values of the written registers. All other registers hold `initial`.
     pub written: BTreeMap<u32, u32>,
     pub fingerprint: u128,
     pub keys: &'v [String],
@@ -47,7 +47,7 @@ impl Registers<'_> {
 
     fn set(&mut self, key: u32, value: u32) {
         let before = self.written.insert(key, value).unwrap_or(self.initial);
-        // So that a register that is initial again counts as one that has never been written.
+        // Skip the initial value, so that a register reset to it has the same fingerprint as a register never written.
         for value in [before, value].into_iter().filter(|value| *value != self.initial) {
             self.fingerprint ^= mix(u64::from(key), u64::from(value));
         }
@@ -56,7 +56,7 @@ impl Registers<'_> {
 
 impl Object for Registers<'_> {
     type Action = Action;
-    /// What the written registers held, in order.
+    /// The key and previous value of each written register, in write order.
     type Undo = Vec<(u32, u32)>;
 
     fn apply(&mut self, action: &Action) -> Option<Self::Undo> {
@@ -100,8 +100,8 @@ impl Object for Registers<'_> {
     }
 }
 
-/// The accesses of a transaction; reads of unknown result are left out. `nil_is_unknown`: so are those of
-/// nothing, where they are written as Knossos does.
+/// Parses the accesses of a transaction, omitting reads with unknown results. If `nil_is_unknown` is set, Knossos-style
+/// reads of nil are omitted too.
 pub(super) fn accesses(
     value: &Value,
     known: bool,
@@ -116,13 +116,13 @@ pub(super) fn accesses(
             Kind::Read if !known || (nil_is_unknown && of_knossos && value.is_null()) => {}
             Kind::Read => action.push(Access::Read { key, value: values.number(value) }),
             Kind::Write => action.push(Access::Write { key, value: values.number(value) }),
-            Kind::Append => return Err("registers are written, lists appended to: --model list-append has those"),
+            Kind::Append => return Err("registers do not support append: use --model list-append"),
         }
     }
     Ok(action)
 }
 
-/// Numbers the groups of keys that are named together, per key.
+/// Returns a group id for each key. Keys accessed in the same transaction share a group (union-find).
 pub(super) fn groups<'a>(actions: impl Iterator<Item = &'a Action>, keys: usize) -> Vec<u32> {
     let mut parents: Vec<u32> = (0..keys as u32).collect();
     fn root(parents: &mut [u32], mut key: u32) -> u32 {

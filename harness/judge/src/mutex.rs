@@ -1,20 +1,21 @@
-//! A lock: free, or held by one process, which alone can release it. In a lock without owners, all are one process.
+//! The lock model. A lock is free or held by one process, and only that process can release it. An unowned lock treats
+//! all processes as the same process.
 
 use super::search::{Object, mix};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
-    /// By a process.
+    /// The given process acquires the lock.
     Acquire(u32),
     Release(u32),
 }
 
-/// The only process that a lock without owners knows.
+/// The process id used for all operations on an unowned lock.
 pub(super) const ANYBODY: u32 = u32::MAX;
 
 pub(super) struct Mutex<'n> {
     pub holder: Option<u32>,
-    /// Of processes.
+    /// Process names, indexed by process id.
     pub names: &'n [String],
 }
 
@@ -44,7 +45,7 @@ impl Object for Mutex<'_> {
         match self.holder {
             Some(ANYBODY) => "the lock is held".to_owned(),
             Some(holder) => format!("process {} holds the lock", self.names[holder as usize]),
-            None => "nobody holds the lock".to_owned(),
+            None => "the lock is free".to_owned(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Numbers that JSON and EDN can write and 64 bits cannot hold: rounded, two of them might become one value.
+//! Detects JSON and EDN numbers that do not fit in 64 bits. Rounding could make two such numbers compare equal.
 
 use std::ops::Range;
 
@@ -6,11 +6,11 @@ use serde_json::Value;
 
 pub(super) const INEXACT: &str = "this number has more digits than can be compared";
 pub(super) const INEXACT_HELP: &str =
-    "write it as text, in quotes: integers of 64 bits are kept, others as the nearest double prints itself";
+    "write it as text, in quotes: only 64-bit integers and numbers that round-trip through a double are exact";
 
-/// JSON has one kind of number: `1.0` is `1`.
+/// Converts whole floats to integers, recursively. JSON has one number type, so `1.0` must equal `1`.
 pub(super) fn unify(value: &mut Value) {
-    /// Up to here doubles hold every whole number.
+    /// 2^53: an `f64` represents every integer up to this value exactly.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
     match value {
         Value::Number(number) if number.is_f64() => {
@@ -25,7 +25,7 @@ pub(super) fn unify(value: &mut Value) {
     }
 }
 
-/// The first number in a JSON text, outside of its strings, that would be rounded.
+/// Returns the byte range of the first number in `json` that parsing would round. String contents are ignored.
 pub fn inexact(json: &str) -> Option<Range<usize>> {
     let bytes = json.as_bytes();
     let mut at = 0;
@@ -53,17 +53,17 @@ pub fn inexact(json: &str) -> Option<Range<usize>> {
     None
 }
 
-/// Whether a number is kept as it is written. What is no number at all is not for this to say.
+/// Returns whether `number` can be parsed without rounding. Also returns `true` if it is not a number at all.
 pub(super) fn is_exact(number: &str) -> bool {
     if number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok() {
         return true;
     }
-    // The shortest text of a double is its own: of all numbers that round to it, that one stands for it.
+    // Of all decimals that round to the same `f64`, accept only the value of its shortest representation.
     number.parse::<f64>().is_ok_and(|near| near.is_finite() && digits(number) == digits(&format!("{near:e}")))
         || number.parse::<f64>().is_err()
 }
 
-/// A decimal number as digits without zeros around them, and the power of ten to multiply them with.
+/// Splits a decimal number into its sign, its digits without leading or trailing zeros, and its power of ten.
 fn digits(number: &str) -> Option<(bool, String, i64)> {
     let (negative, number) = number.strip_prefix('-').map_or((false, number), |number| (true, number));
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));

@@ -1,13 +1,14 @@
-//! The text logs among Porcupine's test data, and those of Jepsen in general.
+//! Parses Jepsen logs, including the text logs in Porcupine's test data.
 //!
-//! One kind is the terminal output of a Jepsen test of etcd, one event per line: `INFO  jepsen.util - 0 :invoke :read
-//! nil`. Newer Jepsen writes more before, has a colon after `jepsen.util`, or calls it `jepsen.print`. Lines of other
-//! loggers and of the nemesis are skipped and counted; what looks like an operation is skipped only if it repeats one:
-//! at the end of a log, checkers print what they found. A compare-and-set that `:fail`s with its values has found
-//! another one, which is a fact to be checked; any other `:fail`, such as `:fail :cas :timed-out`, is an operation
-//! without effect.
+//! The first format is the terminal output of a Jepsen test of etcd, with one event per line: `INFO  jepsen.util - 0
+//! :invoke :read nil`. Newer Jepsen versions write a longer prefix, add a colon after `jepsen.util`, or use the logger
+//! `jepsen.print`. Lines from other loggers and from the nemesis are skipped and counted. A line that looks like an
+//! operation is skipped only if it repeats an operation, as checker output at the end of a log does.
 //!
-//! The other kind is that of maps with a `:key`, which [`jepsen`](super::jepsen) reads.
+//! A compare-and-set that has `:fail` with its two values observed a different value, and this observation is checked.
+//! Any other `:fail`, such as `:fail :cas :timed-out`, had no effect.
+//!
+//! The second format consists of maps with a `:key`, which [`jepsen`](super::jepsen) parses.
 
 use std::{collections::BTreeSet, ops::Range};
 
@@ -24,10 +25,11 @@ use super::{
 const LOGGERS: [&str; 2] = ["jepsen.util", "jepsen.print"];
 const EXAMPLE: &str = "an operation looks like this: INFO  jepsen.util - 0 :invoke :write 3";
 
-/// With this begins what a checker found: `Not linearizable. Linearizable prefix was:`, and then operations.
+/// Matches the start of a checker's report, such as `Not linearizable. Linearizable prefix was:`. The report repeats
+/// operations.
 const REPORT: &str = "inearizable";
 
-/// What the logger of operations wrote in a line.
+/// Returns the message of a log line, if the line is from one of the loggers that print operations.
 fn logged(line: &str) -> Option<&str> {
     // `jepsen.util$fn` in a stack trace and `jepsen.util.Lock` in the test's options are not the logger.
     let mut rests = LOGGERS.iter().filter_map(|logger| line.split_once(logger)).map(|(_, rest)| rest);
@@ -41,12 +43,12 @@ pub(super) fn is_logged_event(line: &str) -> bool {
     logged(line).is_some_and(|rest| event_line::is_one(rest) && !is_quoted(rest))
 }
 
-/// Whether a line is one of a Jepsen log.
+/// Returns whether `line` is from a Jepsen log.
 pub(super) fn is_log_line(line: &str) -> bool {
     !line.trim_start().starts_with(['{', '[', '(', '"']) && logged(line).is_some() || is_logged_event(line)
 }
 
-/// A line that looks like an operation, but not of the logger.
+/// A line that looks like an operation but is not from the logger that prints operations.
 struct Stray {
     span: Range<usize>,
     parts: Option<Parts>,
@@ -86,8 +88,13 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
                 events.add(Event { process, kind, verb, value, key: None, refused, span, line: number }, mistakes);
             }
             Ok(None) if looks_like_one(line) => {
-                let help = "the process of a client is a number, any other a keyword such as :nemesis";
-                mistakes.add(span, "this looks like an operation, but its process is no number", "whose?", help);
+                let help = "use a number for a client process, and a keyword such as :nemesis for any other";
+                mistakes.add(
+                    span,
+                    "this looks like an operation, but its process is not a number",
+                    "invalid process",
+                    help,
+                );
             }
             Ok(None) => events.skipped += 1,
             Err((wrong, help)) => {
@@ -102,21 +109,23 @@ pub(super) fn read(text: &str, mistakes: &mut Mistakes) -> History {
         if mistakes.are_enough() {
             break;
         }
-        let message = format!("this looks like an operation, but not of the logger `{}`", LOGGERS[0]);
+        let message = format!("this looks like an operation, but is not from the logger `{}`", LOGGERS[0]);
         mistakes.add(span, message, "cannot be read", EXAMPLE);
     }
     history.skipped += repeats;
     history
 }
 
-/// Whether a compare-and-set has found another value. What timed out says so in place of the two values or behind them.
+/// Returns whether a compare-and-set failed because it observed a different value. A timeout instead reports its error
+/// in place of the two values or after them.
 fn is_refusal(Parts { kind, verb, value, error, .. }: &Parts) -> bool {
     let has_values = value.as_array().is_some_and(|pair| pair.len() == 2);
     let mismatch = |error: &serde_json::Value| error.to_string().contains("mismatch");
     *kind == Kind::Fail && *verb == Verb::Cas && has_values && error.as_ref().is_none_or(mismatch)
 }
 
-/// The lines that do not repeat an operation of the history. A checker prints invocations with what came out.
+/// Returns the stray lines that do not repeat an operation of the history. Checkers print invocations with their
+/// results filled in.
 fn unknown(strays: Vec<Stray>, history: &History) -> Vec<Range<usize>> {
     if strays.is_empty() {
         return Vec::new();

@@ -1,12 +1,13 @@
-//! Where a history that no order fits first goes wrong: for algorithms that only say whether there is an order.
+//! Locates the first violation in a history, for algorithms that only report whether a linearization exists.
 //!
-//! The beginning of a history that has an order has one, too. So the first end by which there is none is found by
-//! halving, and what is told of it is what a search tells: that operation has no place, all that ended before it has.
+//! Every prefix of a linearizable history is linearizable, so a binary search finds the first completion at which the
+//! prefix is not. The result has the same form as that of the backtracking search: one operation cannot be linearized,
+//! but all operations that ended before it can.
 
 use super::search::{Outcome, Placed};
 
-/// What a search would say of `operations`. `order` finds an order of them, or of a beginning of them, where what had
-/// not ended is open.
+/// Checks `operations` with `order` and locates the first violation, if any. `order` returns a linearization of the
+/// history or of a prefix. In a prefix, unfinished operations have no end.
 pub(super) fn outcome<A: Clone>(
     operations: &[Placed<A>],
     order: impl Fn(&[Placed<A>]) -> Option<Vec<usize>>,
@@ -17,7 +18,7 @@ pub(super) fn outcome<A: Clone>(
     }
 }
 
-/// The same for operations that have no order.
+/// Finds the first operation that cannot be linearized. `operations` must be known not to be linearizable.
 pub(super) fn violated<A: Clone>(
     operations: &[Placed<A>],
     order: impl Fn(&[Placed<A>]) -> Option<Vec<usize>>,
@@ -28,7 +29,7 @@ pub(super) fn violated<A: Clone>(
         .filter_map(|(index, operation)| Some((operation.end?.max(operation.start), index)))
         .collect();
     ends.sort_unstable();
-    // What had begun by the end at `ends[count]`, of which the first `count` had ended.
+    // Builds the prefix of operations started by `ends[count]`. Only the first `count` completions are kept.
     let beginning = |count: usize| -> (Vec<usize>, Vec<Placed<A>>) {
         let until = ends.get(count).map_or((u64::MAX, usize::MAX), |end| *end);
         let begun = operations.iter().enumerate().filter(|(_, operation)| operation.start <= until.0);
@@ -38,7 +39,7 @@ pub(super) fn violated<A: Clone>(
         });
         cut.unzip()
     };
-    // With so many ends there is an order, with so many there is none.
+    // Invariant: the prefix with `fits` completions is linearizable, and the prefix with `fails` completions is not.
     let (mut fits, mut fails) = (0, ends.len());
     while fits + 1 < fails {
         let middle = fits.midpoint(fails);
@@ -50,7 +51,7 @@ pub(super) fn violated<A: Clone>(
     Outcome::Violated { stuck: ends[fits].1, order: order.into_iter().map(|index| indices[index]).collect() }
 }
 
-/// The operation that has no place.
+/// Returns the operation that cannot be linearized, if the outcome is a violation.
 pub(super) fn stuck(outcome: &Outcome) -> Option<usize> {
     match outcome {
         Outcome::Violated { stuck, .. } => Some(*stuck),

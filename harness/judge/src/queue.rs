@@ -1,12 +1,14 @@
-//! A FIFO queue.
+//! The FIFO queue model.
 //!
-//! With distinct values it needs no search: the sweep of [`fifo`] decides it. An enqueue of unknown outcome is left out
-//! if nobody dequeued its value, and else ends with that dequeue. A dequeue of unknown outcome may have taken any
-//! value that nobody else has: the history is refuted if even "every such value was taken" does not help, and
-//! confirmed if "none was taken", or "the first were taken in order", is enough. What is left is searched.
+//! If all values are distinct, the [`fifo`] sweep checks the history without a search. An enqueue with an unknown
+//! outcome is omitted if its value was never dequeued, and otherwise ends with that dequeue. A dequeue with an unknown
+//! outcome may have removed any value that no other dequeue returned. The history is rejected if it fails even when all
+//! such values are assumed removed. It is accepted if it passes when none are removed, or when the oldest are removed
+//! in order. The remaining cases need a search.
 //!
-//! A drain is in steps: it dequeues one value after the other, and finds the queue empty in the end. Others may come
-//! between them, other drains too. The sweep knows nothing of steps: [`drain`](super::drain) says what follows for it.
+//! A drain consists of steps: it dequeues values one by one and finally finds the queue empty. Other operations,
+//! including other drains, may interleave with these steps. The sweep ignores the order of steps, so
+//! [`drain`](super::drain) checks it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,21 +25,21 @@ use super::{
     search::{Object, Placed, mix},
 };
 
-/// Values by number.
+/// An operation on a queue. Values are interned ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Enqueue(u32),
-    /// `None`: it found the queue empty.
+    /// A dequeue that returned this value, or `None` if the queue was empty.
     Dequeue(Option<u32>),
-    /// Takes what is there, if anything.
+    /// A dequeue with an unknown result. It removes a value if the queue is not empty.
     Blind,
 }
 
 #[derive(Default)]
 pub(super) struct Queue {
-    /// Everything that was ever enqueued.
+    /// All values ever enqueued, in order.
     entered: Vec<u32>,
-    /// How much of it has left.
+    /// The number of values dequeued so far, which is the index of the queue's head.
     left: usize,
     fingerprint: u128,
 }
@@ -50,7 +52,7 @@ impl Queue {
 
 impl Object for Queue {
     type Action = Action;
-    /// Whether something was there to take.
+    /// Whether the action removed a value.
     type Undo = bool;
 
     fn apply(&mut self, action: &Action) -> Option<bool> {
@@ -102,35 +104,36 @@ impl Object for Queue {
     }
 }
 
-/// What a drain dequeued, in order. `Err`: why its value makes no sense.
+/// Returns the values that a drain dequeued, in order. Fails if the drain's outcome is unknown or its value is invalid.
 pub(super) fn drained(operation: &Operation) -> Result<&[Value], &'static str> {
     if operation.outcome != Outcome::Ok {
         return Err("a drain of unknown outcome may have taken anything: write single dequeues instead");
     }
     match operation.value.as_array() {
         Some(values) if values.iter().any(Value::is_null) => {
-            Err("null is what an empty queue answers: that the drain found it so in the end is understood")
+            Err("remove null from the list: a drain implicitly ends with an empty dequeue")
         }
         Some(values) => Ok(values),
-        None => Err("a drain needs the list of what it dequeued: write single dequeues instead"),
+        None => Err("a drain needs the list of dequeued values: write single dequeues instead"),
     }
 }
 
-/// What the sweep says.
+/// The result of the FIFO sweep.
 pub(super) enum Swept {
     Linearizable,
-    /// `sources`: per number in the pattern, the operation.
+    /// The history is not linearizable. `sources` maps each index in `pattern` to an operation of the history.
     Violated {
         pattern: Pattern,
         sources: Vec<u32>,
     },
-    /// Only a search can tell.
+    /// The sweep is inconclusive, so a search is needed.
     Undecided,
 }
 
-/// Decides a queue with distinct values, as far as sweeps can.
+/// Checks a queue history without a search. The result is inconclusive if the values are not distinct, and may be so in
+/// other cases.
 pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
-    // Per value: the end of its first dequeue, if any.
+    // The end time of the first dequeue of each value.
     let mut dequeued: BTreeMap<u32, u64> = BTreeMap::new();
     let mut enqueued: BTreeMap<u32, u32> = BTreeMap::new();
     let mut blind: Vec<u64> = Vec::new();
@@ -150,7 +153,7 @@ pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
     }
     let mut intervals = Vec::with_capacity(operations.len());
     let mut sources = Vec::with_capacity(operations.len());
-    // What was enqueued for certain and not seen again: (end, start, value, operation).
+    // Completed enqueues whose value was never dequeued: (end, start, value, operation).
     let mut remaining = Vec::new();
     let mut drains: Vec<Drain> = Vec::new();
     let mut step_of = None;
@@ -209,7 +212,7 @@ pub(super) fn sweep(operations: &[Placed<Action>]) -> Swept {
     }
 }
 
-/// Leaves out open enqueues of values that nobody dequeued: if they took effect, nobody could tell.
+/// Removes enqueues with an unknown outcome whose value was never dequeued. They cannot affect the verdict.
 pub(super) fn leave_out_unseen(operations: &mut Vec<Placed<Action>>) {
     let seen: BTreeSet<u32> = operations
         .iter()

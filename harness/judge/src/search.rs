@@ -1,24 +1,24 @@
-//! Is a concurrent history that of one sequential object? A search over the orders in which the operations can have
-//! taken effect: Wing and Gong's (JPDC 1993) with Lowe's cache of configurations (Testing for linearizability, 2017).
+//! Checks linearizability with a backtracking search over the orders in which operations can have taken effect. This is
+//! the algorithm of Wing and Gong (JPDC 1993) with Lowe's configuration cache (Testing for linearizability, 2017).
 //!
-//! An operation took effect at one point within its interval, both ends included. An *open* operation (one of unknown
-//! outcome) took effect at one point after its start, or never: the search may place it, and need not. Operations of
-//! one source that stand one after the other are the *steps* of one: they took effect in this order, and others may
-//! have come between them.
+//! To *place* an operation is to append it to the candidate order. A completed operation took effect at one point in
+//! its interval, both ends included, so it must be placed. An *open* operation has an unknown outcome. It took effect
+//! after its start or never, so placing it is optional. Consecutive operations with the same `source` are the *steps*
+//! of one operation. They took effect in order, possibly interleaved with other operations.
 //!
-//! What keeps the search small, none of which changes its answer:
-//! - a configuration (which operations are placed, in which state the object is) is entered once. Configurations are
-//!   kept as fingerprints of 128 bits: at ten million of them, the odds that two share one are below 1 in 10^24;
-//! - operations that must be placed are tried before open ones;
-//! - an open operation that would change nothing is not placed;
-//! - one that only looks, such as a read, is placed as soon as the object allows it, and no other is tried in its
-//!   stead: whatever order had it later is also one with it here;
-//! - of several open operations that do the same, the one that began first is placed first; of others, the one that
-//!   ends first, and before open ones;
-//! - where an object only grows, it is not let grow into what the next reader did not see.
+//! These rules prune the search without changing its result:
+//! - Each configuration (the set of placed operations and the object's state) is visited once. Configurations are
+//!   stored as 128-bit fingerprints. With ten million of them, the probability of a collision is below 1 in 10^24.
+//! - Completed operations are tried before open operations.
+//! - An open operation that would not change the state is not placed.
+//! - A read-only operation is placed as soon as the model allows it, and no alternative is tried. Any valid order that
+//!   places it later remains valid if it is moved here.
+//! - Among operations with the same action, completed operations are placed first, by end time. Open operations follow,
+//!   by start time.
+//! - If an object only grows, states from which the next read's result is unreachable are skipped.
 //!
-//! The search is exponential in the worst case, so it has a budget in *steps*: attempts to place an operation. When
-//! the budget is spent, the answer is that there is no answer. What it remembers is bounded, too.
+//! The search is exponential in the worst case, so it has a budget, counted in attempts to place an operation. If the
+//! budget runs out, the result is undecided. Memory use is bounded too.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,84 +30,87 @@ use super::{
     seen::Seen,
 };
 
-/// Steps per operation that the budget does not count, so that long and easy histories always come to their end.
+/// Search steps per operation that do not count against the budget, so that long but easy histories always finish.
 const FREE_STEPS_PER_OPERATION: u64 = 100;
 
-/// How often to look whether the user wants to stop, in steps.
+/// The number of search steps between checks of the stop flag.
 const STEPS_BETWEEN_LOOKS: u64 = 4096;
 
-/// So many operations are looked at for one that does the same.
+/// Maximum number of operations with the same action to scan for one that must be linearized first.
 const ALIKE_MAX: usize = 64;
 
-/// So many events are looked at for the next reader, and for what may overwrite what it reads.
+/// Maximum number of events to scan ahead for the next read and for operations that may overwrite its value.
 const AHEAD_MAX: usize = 1000;
 
-/// A sequential object: what a history is compared with.
+/// A sequential model that a history is checked against.
 pub(super) trait Object {
     type Action: Ord + Clone;
     type Undo;
 
-    /// Does `action`, unless the object could not have answered so.
+    /// Applies `action` and returns the data needed to undo it. Returns `None` if the action's recorded result is
+    /// impossible in the current state.
     fn apply(&mut self, action: &Self::Action) -> Option<Self::Undo>;
 
-    /// Takes back the last action.
+    /// Reverts the last applied action.
     fn undo(&mut self, action: &Self::Action, undo: Self::Undo);
 
-    /// Of the state: equal states have equal fingerprints.
+    /// Returns a hash of the state. Equal states have equal fingerprints.
     fn fingerprint(&self) -> u128;
 
-    /// The state, as the end of a sentence.
+    /// Describes the state as a clause for a message, such as "the queue is empty".
     fn describe(&self) -> String;
 
-    /// Whether `action` never changes the object, in whatever state it is.
+    /// Returns whether `action` leaves every possible state unchanged.
     fn only_looks(action: &Self::Action) -> bool;
 
-    /// Whether [`Self::overwrites`] and [`Self::can_grow_into`] say anything.
+    /// Whether the model implements [`Self::overwrites`] and [`Self::can_grow_into`], which the search uses for
+    /// pruning.
     const GROWS: bool = false;
 
-    /// Whether `action` may do anything else than add to what there is.
+    /// Returns whether the action can change the state other than by adding to it.
     fn overwrites(_: &Self::Action) -> bool {
         true
     }
 
-    /// Whether the object can come to allow `action`, which only looks, if nothing is overwritten before.
+    /// Returns whether additions alone can lead to a state that allows the given read-only action.
     fn can_grow_into(&self, _: &Self::Action) -> bool {
         true
     }
 }
 
-/// An operation to place. Times are in any unit.
+/// An action to linearize, with its time interval. Times are in any unit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Placed<A> {
     pub action: A,
     pub start: u64,
-    /// `None`: open.
+    /// The end time, or `None` if the outcome is unknown.
     pub end: Option<u64>,
-    /// Whatever the caller calls it by; the same for all steps of an operation.
+    /// The caller's id for the operation. All steps of one operation have the same id.
     pub source: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// Indices of the placed operations, in an order that the object allows.
+    /// `order` holds the operation indices of a valid linearization.
     Linearizable { order: Vec<usize> },
-    /// `stuck` has no place: everything that had ended before it did can be placed (`order`), but it cannot.
+    /// `stuck` cannot be linearized. `order` is a linearization of the operations that ended before it.
     Violated { stuck: usize, order: Vec<usize> },
-    /// The budget is spent. `stuck` is the operation that held up the search at its farthest.
+    /// The budget ran out. `stuck` is the operation that blocked the search at the farthest point reached.
     Spent { stuck: Option<usize> },
-    /// The user wants to stop.
+    /// The user interrupted the search.
     Stopped,
 }
 
-/// How far to go.
+/// The budget and the stop flag of a search.
 #[derive(Clone, Copy)]
 pub(super) struct Limits<'a> {
-    /// In steps, beyond a hundred per operation.
+    /// The number of search steps allowed in addition to 100 free steps per operation.
     pub budget: u64,
     pub stop: &'a AtomicBool,
 }
 
-/// Looks for an order of `operations`, in any order given, that `object` (in its initial state) allows.
+/// Searches for a linearization of `operations`, which need not be sorted. `initial` creates the model in its initial
+/// state.
 pub(super) fn search<O: Object>(
     operations: &[Placed<O::Action>],
     initial: impl Fn() -> O,
@@ -119,23 +122,25 @@ pub(super) fn search<O: Object>(
         Found::Order => Outcome::Linearizable { order: whole.order() },
         Found::Stopped => Outcome::Stopped,
         Found::Spent => Outcome::Spent { stuck: whole.farthest.map(|(_, stuck)| stuck as usize) },
-        // What the next reader will not see is not tried, so how far the search came says little.
+        // Look-ahead pruning can stop the search before the offending operation, so locate it by binary search.
         Found::Nothing if O::GROWS => {
             drop(whole);
             let order = |part: &[Placed<O::Action>]| {
                 let agenda = Agenda::new(part);
                 let mut search = Search::new(part, &agenda, initial(), limits);
-                // Where the budget is spent, a later end shows as well that there is no order.
+                // Treat an exhausted budget as a pass. The violation is then reported at a later completion, which is
+                // still correct.
                 (!matches!(search.run(u32::MAX), Found::Nothing)).then(|| search.order())
             };
             let violated = prefix::violated(operations, order);
             if limits.stop.load(Ordering::Relaxed) { Outcome::Stopped } else { violated }
         }
         Found::Nothing => {
-            let (position, stuck) = whole.farthest.expect("only an end that cannot be passed stops a search");
-            // What it remembers is not needed any more.
+            let (position, stuck) = whole.farthest.expect("a failed search was blocked by an end event");
+            // Free the cache of visited configurations.
             drop(whole);
-            // The search passed every end before this one, so the same search that may stop here finds an order.
+            // The search got past every earlier completion, so repeating it up to this position finds a linearization
+            // of the prefix.
             let mut prefix = Search::new(operations, &agenda, initial(), limits);
             match prefix.run(position) {
                 Found::Stopped => Outcome::Stopped,
@@ -145,10 +150,10 @@ pub(super) fn search<O: Object>(
     }
 }
 
-/// Tells the fingerprints of operations from those of states.
+/// A salt that distinguishes fingerprints of operations from fingerprints of states.
 const SET: u64 = u64::MAX;
 
-/// A fingerprint of two numbers.
+/// Hashes two numbers into a 128-bit fingerprint.
 pub(super) fn mix(a: u64, b: u64) -> u128 {
     let mut bytes = [0; 16];
     bytes[..8].copy_from_slice(&a.to_le_bytes());
@@ -159,9 +164,10 @@ pub(super) fn mix(a: u64, b: u64) -> u128 {
 /// The event to try next.
 #[derive(Clone, Copy)]
 enum Cursor {
-    /// In the chain of what must be placed; at its end, all of it is.
+    /// A position in the list of completed operations. Reaching the end of the list means that all of them are
+    /// linearized.
     Required(u32),
-    /// In the chain of open operations, which are tried when nothing else can be placed.
+    /// A position in the list of operations with an unknown outcome, which are tried after the completed operations.
     Open(u32),
 }
 
@@ -177,18 +183,18 @@ struct Search<'a, O: Object> {
     agenda: &'a Agenda,
     object: O,
     limits: &'a Limits<'a>,
-    /// Starts and ends of what must be placed and is not.
+    /// The start and end events of completed operations that are not linearized yet.
     required: Chain,
-    /// Starts of open operations that are not placed.
+    /// The start events of operations with an unknown outcome that are not linearized yet.
     open: Chain,
-    /// Operations that must be placed and are not, in lists of those that do the same.
+    /// The completed operations that are not linearized yet, grouped by action.
     alikes: Chain,
     placed: Vec<(u32, O::Undo)>,
     is_placed: Vec<bool>,
-    /// Of the set of placed operations.
+    /// The fingerprint of the set of linearized operations.
     fingerprint: u128,
     seen: Seen,
-    /// The last end that the search came to and could not pass: its position and its operation.
+    /// The position and operation of the latest end event that blocked the search.
     farthest: Option<(u32, u32)>,
 }
 
@@ -216,7 +222,7 @@ impl<'a, O: Object> Search<'a, O> {
         }
     }
 
-    /// Searches until everything that ends before the event at `horizon` is placed.
+    /// Searches until all operations that end before the event at `horizon` are linearized.
     fn run(&mut self, horizon: u32) -> Found {
         let allowed = self.limits.budget.saturating_add(FREE_STEPS_PER_OPERATION * self.operations.len() as u64);
         let mut steps = 0_u64;
@@ -240,7 +246,7 @@ impl<'a, O: Object> Search<'a, O> {
                     false
                 }
                 Cursor::Open(NONE) => true,
-                // What begins after an end that is left cannot be placed before it.
+                // An operation cannot be next if it starts after the end of an operation that is not linearized yet.
                 Cursor::Open(_) => at > self.barrier(),
             };
             if turn_back {
@@ -267,7 +273,7 @@ impl<'a, O: Object> Search<'a, O> {
         }
     }
 
-    /// What to try after `operation`, which is not placed.
+    /// Returns the next candidate after `operation`, which must not be linearized at present.
     fn after(&self, operation: u32) -> Cursor {
         let start = self.agenda.starts[operation as usize] as usize;
         if self.operations[operation as usize].end.is_none() {
@@ -277,7 +283,7 @@ impl<'a, O: Object> Search<'a, O> {
         }
     }
 
-    /// The position of the first end among what is not placed.
+    /// Returns the position of the earliest end event among the operations not linearized yet.
     fn barrier(&self) -> u32 {
         let mut at = self.required.first();
         while at != NONE && self.agenda.events[at as usize].1 {
@@ -286,7 +292,8 @@ impl<'a, O: Object> Search<'a, O> {
         at
     }
 
-    /// Places an operation, if the object allows it and the configuration is new.
+    /// Appends `operation` to the linearization if the model allows it and the resulting configuration is new. Returns
+    /// whether it did.
     fn place(&mut self, operation: u32) -> bool {
         let index = operation as usize;
         let Placed { action, end, .. } = &self.operations[index];
@@ -321,7 +328,7 @@ impl<'a, O: Object> Search<'a, O> {
         true
     }
 
-    /// Whether another operation does the same, can be placed now, and ends earlier.
+    /// Returns whether another operation with the same action can be linearized now and ends earlier.
     fn another_goes_first(&self, operation: u32) -> bool {
         let list = self.agenda.alike[operation as usize];
         if list == NONE {
@@ -341,8 +348,8 @@ impl<'a, O: Object> Search<'a, O> {
         false
     }
 
-    /// Whether the next operation that must look at the object may find it as it did: nothing that begins before that
-    /// one's end can overwrite what is there, so the object must be on its way.
+    /// Returns whether the result of the next completed read may still be reachable. If no overwriting operation starts
+    /// before that read ends, the current state must be able to grow into the result.
     fn may_go_on(&self) -> bool {
         let overwrites = |position: u32| {
             let (operation, starts) = self.agenda.events[position as usize];

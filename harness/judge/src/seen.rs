@@ -1,27 +1,28 @@
-//! The configurations that a search has entered, as fingerprints: a set that never grows beyond what a machine has.
+//! A size-limited set of the fingerprints of the configurations that a search has visited.
 
-#![expect(clippy::disallowed_types, reason = "nobody iterates over it, and its hasher has no chance in it")]
+#![expect(clippy::disallowed_types, reason = "the set is never iterated, and its hasher is deterministic")]
 
 use std::{
     collections::HashSet,
     hash::{BuildHasherDefault, Hasher},
 };
 
-/// At 17 bytes each in a table that is at least half full, this is less than 300 MB, also while the table grows.
+/// Maximum number of fingerprints. At 17 bytes each in a table that is at least half full, the set stays below 300 MB,
+/// even during a resize.
 const SEEN_MAX: usize = 7_000_000;
 
 #[derive(Default)]
 pub(super) struct Seen(HashSet<u128, BuildHasherDefault<Fingerprint>>);
 
 impl Seen {
-    /// Whether `fingerprint` is new, as far as it is known. When the set is full, what is new is not kept: a search
-    /// that comes there again does something twice, which its budget counts.
+    /// Inserts `fingerprint` and returns whether it was absent. A full set stores no new fingerprints, so the search
+    /// may repeat work, which counts against its budget.
     pub fn insert(&mut self, fingerprint: u128) -> bool {
         if self.0.len() < SEEN_MAX { self.0.insert(fingerprint) } else { !self.0.contains(&fingerprint) }
     }
 }
 
-/// Fingerprints are hashes already.
+/// A pass-through hasher, because fingerprints are already hashes.
 #[derive(Default)]
 struct Fingerprint(u64);
 

@@ -1,9 +1,8 @@
-//! A set to which elements are added, and which is read as a whole: decided by a sweep.
+//! Checks a grow-only set with a sweep. Operations add one element or read the whole set.
 //!
-//! Nothing ever leaves the set, so of two reads that differ, the one that saw less came first, and saw nothing that the
-//! other one did not. That gives the reads an order, and every addition its place: before the first read that saw its
-//! element, and after the last that did not. Whether time allows that order shows in one pass: each operation takes
-//! effect as early as it can.
+//! Elements are never removed. If two reads differ, the smaller result must come first and be a subset of the larger.
+//! This orders the reads. Each addition goes after the last read without its element and before the first read with it.
+//! One pass checks this order against real time, by letting each operation take effect as early as possible.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,15 +17,16 @@ use super::{
     values::Values,
 };
 
-/// Elements by number.
+/// An operation on a set. Elements are interned ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Action {
     Add(u32),
-    /// In order; an element that came twice is there twice.
+    /// The elements that a read returned, sorted, with duplicates kept.
     Read(Rc<[u32]>),
 }
 
-/// What an operation does; `None` if it tells nothing. `Err`: why its value makes no sense.
+/// Converts an operation to a set action. Returns `None` for a read without a result, and an error if a read's result
+/// is not a list.
 pub(super) fn action(operation: &Operation, values: &mut Values) -> Result<Option<Action>, &'static str> {
     match operation.verb {
         Verb::Add => Ok(Some(Action::Add(values.number(&operation.value)))),
@@ -40,10 +40,11 @@ pub(super) fn action(operation: &Operation, values: &mut Values) -> Result<Optio
     }
 }
 
-/// An order of what must be placed and of the open additions that were seen, by index.
+/// Returns a linearization as operation indices, if one exists. It includes all completed operations, and the additions
+/// with an unknown outcome that a read observed.
 pub(super) fn order(operations: &[Placed<Action>]) -> Option<Vec<usize>> {
     let mut reads: Vec<(&[u32], usize)> = Vec::new();
-    // Per element: its additions, the one that began first first.
+    // The additions of each element, sorted by start time.
     let mut additions: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         match &operation.action {
@@ -54,9 +55,10 @@ pub(super) fn order(operations: &[Placed<Action>]) -> Option<Vec<usize>> {
     }
     additions.values_mut().for_each(|all| all.sort_by_key(|&index| operations[index].start));
     reads.sort_by_key(|(elements, _)| elements.len());
-    // Each operation that must be placed, behind its stage: reads that saw the same, or what came new between them.
+    // (stage, operation) pairs. A stage holds either reads with the same result or the additions between two different
+    // results.
     let mut stages: Vec<(usize, usize)> = Vec::with_capacity(operations.len());
-    // Further additions of an element: from its stage on, whenever there is time.
+    // Repeated additions of an element. They may take effect at any time from the element's stage on.
     let mut again: Vec<(usize, usize)> = Vec::new();
     let (mut seen, mut stage): (&[u32], usize) = (&[], 1);
     for (elements, index) in reads {
@@ -64,12 +66,12 @@ pub(super) fn order(operations: &[Placed<Action>]) -> Option<Vec<usize>> {
             stage += 2;
             let mut before = seen.iter().peekable();
             for element in elements.iter().filter(|element| before.next_if_eq(element).is_none()) {
-                // Without an addition that is left, nobody added it, or it came twice.
+                // If no addition is left for the element, it was never added or the read returned it twice.
                 let (first, others) = additions.remove(element).and_then(|all| Some((*all.first()?, all)))?;
                 stages.push((stage - 1, first));
                 again.extend(others.into_iter().skip(1).map(|other| (stage - 1, other)));
             }
-            // Something that was seen before is missing.
+            // This read lacks an element that an earlier read returned.
             if before.next().is_some() {
                 return None;
             }
@@ -78,20 +80,21 @@ pub(super) fn order(operations: &[Placed<Action>]) -> Option<Vec<usize>> {
         stages.push((stage, index));
     }
     again.extend(additions.into_values().flatten().map(|unseen| (stage + 1, unseen)));
-    // An open one need not have happened.
+    // An addition with an unknown outcome need not have taken effect.
     again.retain(|(_, index)| operations[*index].end.is_some());
     stages.sort_unstable();
     in_time(operations, &stages, &again)
 }
 
-/// Lets each operation take effect as early as it can after all of the stages before its own. `None`: too late.
+/// Schedules each operation as early as possible after all earlier stages, and returns the resulting order. Returns
+/// `None` if an operation would take effect after its end.
 fn in_time(operations: &[Placed<Action>], stages: &[(usize, usize)], again: &[(usize, usize)]) -> Option<Vec<usize>> {
     let place = |index: usize, earliest: u64| {
         let Placed { start, end, .. } = operations[index];
         let at = start.max(earliest);
         end.is_none_or(|end| at <= end.max(start)).then_some(at)
     };
-    // Per stage: when all before it are over.
+    // For each stage, the time by which all earlier stages have taken effect.
     let mut begins: Vec<(usize, u64)> = Vec::new();
     let mut latest = 0;
     let mut placed: Vec<(u64, usize, usize)> = Vec::with_capacity(stages.len() + again.len());
@@ -112,7 +115,7 @@ fn in_time(operations: &[Placed<Action>], stages: &[(usize, usize)], again: &[(u
     Some(placed.into_iter().map(|(.., index)| index).collect())
 }
 
-/// What the set holds after an order, and what of it a read that has no place does not have.
+/// Describes the set after the operations in `order`, and how the result of the read `stuck` differs from it.
 pub(super) fn describe(
     operations: &[Placed<Action>],
     order: &[usize],

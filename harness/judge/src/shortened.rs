@@ -1,17 +1,17 @@
-//! What is shown of a long input: as much as helps, and that there is more.
+//! Truncates long values and source lines for display, and marks the omissions.
 
 use std::ops::Range;
 
-/// So many characters of a value are shown.
+/// Maximum number of characters shown of a value.
 const CHARACTERS_MAX: usize = 160;
 
-/// So many bytes of a line are shown, half of them before the place in question.
+/// Maximum number of bytes shown of a line. Half of them precede the error position.
 const LINE_BYTES_MAX: usize = 240;
 
-/// So many lines are shown of what goes on over several.
+/// Maximum number of lines shown of a multi-line span.
 const LINES_MAX: usize = 8;
 
-/// The beginning of a text, and how long it is, if that is too long to read.
+/// Returns `text`, or its start and total length if it is too long to display.
 pub(super) fn shortened(text: &str) -> String {
     match text.char_indices().nth(CHARACTERS_MAX) {
         None => text.to_owned(),
@@ -19,18 +19,18 @@ pub(super) fn shortened(text: &str) -> String {
     }
 }
 
-/// The lines of a file around a place in it.
+/// The lines of a file around a span.
 pub(super) struct Excerpt {
-    /// Has all lines up to there, so that they keep their numbers, but those farther away are empty.
+    /// The excerpt. Omitted earlier lines are replaced by empty lines to preserve line numbers.
     pub text: String,
-    /// The place in this text.
+    /// The byte range of the span within `text`.
     pub span: Range<usize>,
-    /// From 1, if the line is cut, so that its place in the text is not its place in the file.
+    /// The original 1-based column of the span. Set only if the start of its line was cut off.
     pub column: Option<usize>,
 }
 
 pub(super) fn excerpt(text: &str, span: &Range<usize>) -> Excerpt {
-    // Who points at a byte means the character that it belongs to.
+    // Widen the span to character boundaries.
     let place = floor(text, span.start.min(text.len()));
     let mut end = span.end.clamp(place, text.len());
     while !text.is_char_boundary(end) {
@@ -67,13 +67,13 @@ pub(super) fn excerpt(text: &str, span: &Range<usize>) -> Excerpt {
         at += line.len();
     }
     if at <= begin {
-        // The place is behind the last line.
+        // The span is past the last line.
         shown.span = shown.text.len()..shown.text.len();
     }
     shown
 }
 
-/// The last place up to `at` where no character is cut.
+/// Returns the last character boundary at or before `at`.
 fn floor(text: &str, mut at: usize) -> usize {
     while !text.is_char_boundary(at) {
         at -= 1;

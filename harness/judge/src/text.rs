@@ -1,9 +1,9 @@
-//! The value of a key-value store to which something is appended.
+//! The model of one key of a key-value store with string appends.
 //!
-//! Appends in another order make another value, so there are as many values as orders. But few of them matter: what is
-//! the beginning of no value that anybody saw stays so until it is overwritten, and one such value is as good as
-//! another. All others are beginnings of what was seen, and are told by their length in it, so that a step costs no
-//! more than what it appends.
+//! Each order of appends produces a different string, but few of these strings matter. If a string is not a prefix of
+//! any observed value, that remains true until it is overwritten, so all such strings are equivalent. Every other
+//! string is represented by its length within the observed values that it is a prefix of. The cost of an append
+//! therefore depends on the appended piece, not on the whole string.
 
 use std::{borrow::Cow, collections::BTreeMap, ops::Range};
 
@@ -14,16 +14,17 @@ use super::{
     values::Values,
 };
 
-/// The values that were read, or that a compare-and-set looked for, as texts in order. All that begin with the same
-/// text stand together.
+/// The strings that were read or that a compare-and-set expected. They are sorted, so strings with a common prefix are
+/// adjacent.
 pub(super) struct Seen<'v> {
     texts: Vec<Cow<'v, str>>,
-    /// Per value that an action names: the beginning that it is.
+    /// The prefix representation of each value that an action refers to.
     beginnings: BTreeMap<u32, Beginning>,
     values: &'v Values,
 }
 
-/// The first bytes of some of the texts that were seen: of none, if nobody saw such a text.
+/// A string represented as the first `length` bytes of a range of observed strings. The range is empty if no observed
+/// string has this prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Beginning {
     of: Range<usize>,
@@ -54,7 +55,7 @@ impl<'v> Seen<'v> {
         seen
     }
 
-    /// A beginning with a piece appended to it.
+    /// Returns `prefix` with `piece` appended.
     fn longer(&self, beginning: &Beginning, piece: &str) -> Beginning {
         let Beginning { of, length } = beginning;
         let until = length + piece.len();
@@ -67,15 +68,15 @@ impl<'v> Seen<'v> {
 }
 
 pub(super) struct Text<'v> {
-    /// The value that was written last, by number.
+    /// The interned id of the last written value.
     written: u32,
-    /// What has been appended to it since.
+    /// The ids of the values appended since the last write.
     appended: Vec<u32>,
     is: Beginning,
     seen: &'v Seen<'v>,
 }
 
-/// What an action has changed.
+/// The data needed to revert an action.
 pub(super) enum Undo {
     Nothing,
     Appended(Beginning),
@@ -87,12 +88,12 @@ impl<'v> Text<'v> {
         Self { written: initial, appended: Vec::new(), is: seen.beginnings[&initial].clone(), seen }
     }
 
-    /// Whether it holds a value that was looked for.
+    /// Returns whether the current value equals `value`, which must be a value that a read or compare-and-set observed.
     fn is(&self, value: u32) -> bool {
         if self.appended.is_empty() {
             return self.written == value;
         }
-        // Only a text can be what has been appended to.
+        // The result of an append is always a string.
         self.seen.values.value(value).is_string() && self.seen.beginnings[&value] == self.is
     }
 
@@ -146,7 +147,7 @@ impl Object for Text<'_> {
         if of.is_empty() {
             mix(u64::MAX, 0)
         } else if self.appended.is_empty() && !self.seen.values.value(self.written).is_string() {
-            // The number 1 is not the text "1", until something is appended to it.
+            // The number 1 and the string "1" are different states until something is appended.
             mix(u64::from(self.written), u64::MAX)
         } else {
             mix(of.start as u64, *length as u64)

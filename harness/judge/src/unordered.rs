@@ -1,5 +1,5 @@
-//! An unordered queue: whatever is in it may come out next. So queues look to whoever has several consumers, priorities
-//! or redeliveries.
+//! The unordered queue model: a dequeue may return any queued value. Clients see this behavior with several consumers,
+//! priorities or redeliveries.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,17 @@ use super::{
     search::{Object, Placed, mix},
 };
 
-/// Tell fingerprints of values from that of a count.
+/// Salts that distinguish the fingerprint of a value from the fingerprint of the count of unknown dequeues.
 const VALUE: u64 = 1;
 const BLIND: u64 = 2;
 
 #[derive(Default)]
 pub(super) struct Bag {
-    /// How often it holds each value; no zeros.
+    /// The number of queued copies of each value. Zero counts are removed.
     held: BTreeMap<u32, u32>,
     total: u64,
-    /// How many have taken something that is still counted as held: what it was shows when the queue is found empty.
+    /// The number of dequeues with an unknown result. The values that they removed stay in `held` until a dequeue finds
+    /// the queue empty.
     blind: u64,
     fingerprint: u128,
 }
@@ -37,7 +38,7 @@ impl Bag {
 
 impl Object for Bag {
     type Action = Action;
-    /// What was there when the queue was found empty: others had taken it.
+    /// The values cleared when a dequeue found the queue empty. They are attributed to dequeues with an unknown result.
     type Undo = BTreeMap<u32, u32>;
 
     fn apply(&mut self, action: &Action) -> Option<Self::Undo> {
@@ -87,7 +88,8 @@ impl Object for Bag {
     }
 }
 
-/// The operations that have to do with each other. Only who finds the queue empty says something of all values at once.
+/// Splits the operations into independent groups, one per value. Returns a single group if any dequeue found the queue
+/// empty, because that result depends on all values.
 pub(super) fn apart(operations: Vec<Placed<Action>>) -> Vec<Vec<Placed<Action>>> {
     if operations.iter().any(|operation| operation.action == Action::Dequeue(None)) {
         return vec![operations];

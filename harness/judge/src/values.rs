@@ -1,4 +1,4 @@
-//! Values as numbers: equal values have equal numbers.
+//! Interns JSON values: equal values get the same id.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 #[derive(Default)]
 pub(super) struct Values {
     integers: BTreeMap<i64, u32>,
-    /// By their canonical text: the keys of objects are sorted.
+    /// The ids of non-integer values, keyed by their canonical JSON text (object keys sorted).
     others: BTreeMap<String, u32>,
     values: Vec<Value>,
 }
@@ -29,7 +29,7 @@ impl Values {
         &self.values[number as usize]
     }
 
-    /// What appending to a value begins with. Nothing is an empty text.
+    /// Returns a value as a string, for use in appends. `null` is the empty string.
     pub fn text(&self, number: u32) -> Cow<'_, str> {
         match self.value(number) {
             Value::Null => "".into(),

@@ -1,29 +1,30 @@
-//! Registers in which every value is written once: decided by a sweep over zones, O(n log n), instead of a search.
+//! Checks a register whose written values are distinct in O(n log n), with a sweep over zones instead of a search.
 //!
-//! Gibbons and Korach (Testing Shared Memories, SIAM J. Comput. 26, 1997): with distinct values it is known who saw
-//! whose write, so the operations on one value stand together in any order. Between the first end and the last start
-//! among them the register must hold their value, if that end comes first; such *forward* zones must not overlap. If
-//! the last start comes first, all of them can happen at any one point between the two; such a *backward* zone needs a
-//! point outside of the forward ones.
+//! The algorithm is from Gibbons and Korach (Testing Shared Memories, SIAM J. Comput. 26, 1997). With distinct values,
+//! each read identifies its write, so the operations on one value are contiguous in any linearization. Their *zone*
+//! lies between their first end and their last start. If the first end is earlier, the zone is *forward*: the register
+//! must hold the value throughout, so forward zones must not overlap. Otherwise the zone is *backward*: all its
+//! operations can take effect at any single point in it, and that point must be outside all forward zones.
 //!
-//! A compare-and-set that took effect saw one value and wrote another, so it joins the operations on both into one
-//! *chain*, in which each value has its turn. Its zone is that of all its operations. One that was refused saw that a
-//! value was not there, which zones say nothing about.
+//! A successful compare-and-set reads one value and writes another, so it links the operations on both values into a
+//! *chain* of consecutive values. A chain has one zone for all its operations. A failed compare-and-set observes only
+//! that a value was absent, which zones cannot express.
 
 use std::collections::BTreeMap;
 
 use super::{cell::Action, search::Placed};
 
 pub(super) enum Swept {
-    /// Indices of what must be placed, and of what open operations were seen.
+    /// A linearization: the indices of the completed operations, and of operations with an unknown outcome whose effect
+    /// was observed.
     Order(Vec<usize>),
-    /// There is no order.
+    /// The history is not linearizable.
     Refuted,
-    /// The history has something that zones cannot decide: a value that was written twice, or a refusal.
+    /// The zone algorithm does not apply, because of a value written twice, a failed compare-and-set or an append.
     OutOfReach,
 }
 
-/// An instant. At the same time, starts come before ends, and the beginning of the history before both.
+/// A timestamp with a tie-breaker. At equal times, the beginning of the history comes first, then starts, then ends.
 type Instant = (u64, u8);
 
 const BEGINNING: Instant = (0, 0);
@@ -36,17 +37,17 @@ fn end<A>(operation: &Placed<A>) -> Instant {
     (operation.end.map_or(u64::MAX, |end| end.max(operation.start)), 2)
 }
 
-/// What was done with one value.
+/// The operations on one value.
 #[derive(Default)]
 struct Turn {
-    /// Who wrote it. Nobody wrote what was there from the beginning.
+    /// The operation that wrote the value. `None` for the initial value.
     writer: Option<usize>,
     readers: Vec<usize>,
-    /// The value that a compare-and-set replaced it with.
+    /// The value with which a compare-and-set replaced this value.
     next: Option<u32>,
 }
 
-/// Looks for an order of the operations on a register that holds `initial` at first.
+/// Looks for a linearization of the operations on a register that starts with the value `initial`.
 pub(super) fn sweep(operations: &[Placed<Action>], initial: u32) -> Swept {
     let mut turns = match turns(operations, initial) {
         Ok(turns) => turns,
@@ -68,11 +69,12 @@ pub(super) fn sweep(operations: &[Placed<Action>], initial: u32) -> Swept {
             None => return Swept::Refuted,
         }
     }
-    // What is left was never written, or is a ring of compare-and-sets, none of which can come first.
+    // Any remaining value was never written, or is part of a cycle of compare-and-sets in which none can come first.
     if turns.is_empty() { in_order(zones).map_or(Swept::Refuted, Swept::Order) } else { Swept::Refuted }
 }
 
-/// What was done with each value, or why that says nothing.
+/// Groups the operations by value. Returns `Err` with the final result if zones do not apply or a violation is already
+/// evident.
 fn turns(operations: &[Placed<Action>], initial: u32) -> Result<BTreeMap<u32, Turn>, Swept> {
     let mut turns: BTreeMap<u32, Turn> = BTreeMap::from([(initial, Turn::default())]);
     let mut open: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
@@ -83,10 +85,10 @@ fn turns(operations: &[Placed<Action>], initial: u32) -> Result<BTreeMap<u32, Tu
         if is_first { Ok(()) } else { Err(Swept::OutOfReach) }
     };
     let replace = |turns: &mut BTreeMap<u32, Turn>, from: u32, to: u32| {
-        // Two replaced one value, which was there once.
+        // A value that was written once cannot be replaced by two compare-and-sets.
         if turns.entry(from).or_default().next.replace(to).is_none() { Ok(()) } else { Err(Swept::Refuted) }
     };
-    // Refutations count only once it is known that the values are distinct.
+    // Defer reporting a violation until all written values are known to be distinct.
     let mut refuted = false;
     for (index, operation) in operations.iter().enumerate() {
         let is_open = operation.end.is_none();
@@ -110,8 +112,8 @@ fn turns(operations: &[Placed<Action>], initial: u32) -> Result<BTreeMap<u32, Tu
             }
         }
     }
-    // An open operation took effect if its value was seen; if not, it need not have. A compare-and-set that did saw
-    // one.
+    // An operation with an unknown outcome took effect if its value was observed, and is otherwise ignored. A
+    // compare-and-set that took effect also observed its `from` value.
     while let Some(value) = seen.pop() {
         for index in open.remove(&value).into_iter().flatten() {
             write(&mut turns, value, index)?;
@@ -124,7 +126,7 @@ fn turns(operations: &[Placed<Action>], initial: u32) -> Result<BTreeMap<u32, Tu
     if refuted { Err(Swept::Refuted) } else { Ok(turns) }
 }
 
-/// The operations on one value and on those that replaced it, in order.
+/// The operations on one chain of values linked by compare-and-sets, in order.
 struct Zone {
     first_end: Instant,
     last_start: Instant,
@@ -137,7 +139,8 @@ impl Zone {
     }
 }
 
-/// Takes the chain that begins with `head`. `None`: it contradicts itself.
+/// Removes the chain of values that starts at `head` from `by_value` and returns its zone. Returns `None` if the
+/// chain's order contradicts real time.
 fn zone(operations: &[Placed<Action>], turns: &mut BTreeMap<u32, Turn>, head: u32, initial: u32) -> Option<Zone> {
     let mut zone = Zone { first_end: (u64::MAX, 2), last_start: BEGINNING, order: Vec::new() };
     if head == initial {
@@ -149,7 +152,7 @@ fn zone(operations: &[Placed<Action>], turns: &mut BTreeMap<u32, Turn>, head: u3
             let before = zone.last_start;
             for &index in stage {
                 let operation = &operations[index];
-                // It ended before something started that must come before it.
+                // This operation ended before the start of an operation that must precede it.
                 if end(operation) < before {
                     return None;
                 }
@@ -163,7 +166,7 @@ fn zone(operations: &[Placed<Action>], turns: &mut BTreeMap<u32, Turn>, head: u3
     Some(zone)
 }
 
-/// Puts zones one after the other. `None`: two of them must overlap.
+/// Orders the zones and returns the resulting linearization. Returns `None` if two zones must overlap.
 fn in_order(zones: Vec<Zone>) -> Option<Vec<usize>> {
     let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones.into_iter().partition(Zone::is_forward);
     forward.sort_unstable_by_key(|zone| zone.first_end);

@@ -1,4 +1,4 @@
-//! Clocks, and the wake-ups of whoever waits for events.
+//! Intercepts clock reads and `epoll_wait` to inject clock faults and wake-up delays.
 
 use std::{
     ffi::{c_int, c_long, c_void},
@@ -16,10 +16,10 @@ use crate::{
 const REALTIME: c_int = 0;
 const MONOTONIC: c_int = 1;
 const SECOND: i64 = 1_000_000_000;
-/// Whoever waits under a clock that stands still looks again after this long.
+/// The longest `epoll_wait` timeout while the clocks are frozen, in milliseconds.
 const FROZEN_LOOK: c_int = 1000;
 
-/// How wrong the clocks are.
+/// The injected offset and drift of the node's clocks.
 struct Wrong {
     since: i64,
     ahead: i64,
@@ -29,7 +29,7 @@ struct Wrong {
 }
 
 impl Wrong {
-    /// As Ferret last wrote it: never half of one order and half of the next.
+    /// Reads a consistent snapshot from the shared page. Retries while Ferret is updating the values (a seqlock).
     fn read() -> Self {
         loop {
             let turn = page()[Word::ClocksTurn as usize].load(Acquire);
@@ -46,25 +46,25 @@ impl Wrong {
 
 fn true_time(clock: c_int, out: *mut Time) -> c_int {
     let real = original!(c"clock_gettime", fn(c_int, *mut Time) -> c_int);
-    // SAFETY: the caller vouches for `out`.
+    // SAFETY: the caller guarantees that `out` is valid for writing.
     unsafe { real(clock, out) }
 }
 
-/// The true time on the monotonic clock, in nanoseconds.
+/// Returns the monotonic time in nanoseconds, unaffected by clock faults.
 pub fn now() -> u64 {
     let mut now = Time { seconds: 0, parts: 0 };
     true_time(MONOTONIC, &raw mut now);
     (now.seconds * SECOND + now.parts) as u64
 }
 
-/// What `clock` shows, of which `time` is the truth.
+/// Applies the injected skew to `time`, a real reading of `clock` in nanoseconds.
 fn shown(clock: c_int, time: i64) -> i64 {
     let is_wall = match clock {
-        // Also the coarse one, and the one without leap seconds.
+        // 5 is `CLOCK_REALTIME_COARSE`, and 11 is `CLOCK_TAI`.
         REALTIME | 5 | 11 => true,
-        // Also the raw one, the coarse one, and the one that counts sleep.
+        // 4 is `CLOCK_MONOTONIC_RAW`, 6 is `CLOCK_MONOTONIC_COARSE`, and 7 is `CLOCK_BOOTTIME`.
         MONOTONIC | 4 | 6 | 7 => false,
-        // Time that a process has used.
+        // CPU-time clocks are not skewed.
         _ => return time,
     };
     let wrong = Wrong::read();
@@ -87,7 +87,7 @@ fn shown(clock: c_int, time: i64) -> i64 {
 pub unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut Time) -> c_int {
     let told = true_time(clock, out);
     if told == 0 && get(Word::Clocks) != 0 {
-        // SAFETY: the caller vouches for `out`, which was just written.
+        // SAFETY: the caller guarantees that `out` is valid, and the call above initialized it.
         let time = unsafe { &mut *out };
         let shown = shown(clock, time.seconds * SECOND + time.parts);
         *time = Time { seconds: shown.div_euclid(SECOND), parts: shown.rem_euclid(SECOND) };
@@ -100,10 +100,10 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, out: *mut Time) -> c_int {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn gettimeofday(out: *mut Time, zone: *mut c_void) -> c_int {
     let real = original!(c"gettimeofday", fn(*mut Time, *mut c_void) -> c_int);
-    // SAFETY: the same contract as the function that this stands in for.
+    // SAFETY: the same contract as the intercepted function.
     let told = unsafe { real(out, zone) };
     if told == 0 && !out.is_null() && get(Word::Clocks) != 0 {
-        // SAFETY: the caller vouches for `out`, which was just written.
+        // SAFETY: the caller guarantees that `out` is valid, and the call above initialized it.
         let time = unsafe { &mut *out };
         let shown = shown(REALTIME, time.seconds * SECOND + time.parts * 1000);
         *time = Time { seconds: shown.div_euclid(SECOND), parts: shown.rem_euclid(SECOND) / 1000 };
@@ -116,16 +116,16 @@ pub unsafe extern "C" fn gettimeofday(out: *mut Time, zone: *mut c_void) -> c_in
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn time(out: *mut c_long) -> c_long {
     let mut now = Time { seconds: 0, parts: 0 };
-    // SAFETY: the place is ours.
+    // SAFETY: the pointer refers to a local variable.
     unsafe { clock_gettime(REALTIME, &raw mut now) };
     if !out.is_null() {
-        // SAFETY: the caller vouches for it.
+        // SAFETY: the caller guarantees that a non-null `out` is valid for writing.
         unsafe { *out = now.seconds };
     }
     now.seconds
 }
 
-/// The true time that passes while these clocks advance by so many milliseconds.
+/// Converts a timeout on the drifting clock to real time. Both are in milliseconds.
 fn true_wait(wait: c_int) -> c_int {
     if wait <= 0 || get(Word::Clocks) == 0 {
         return wait;
@@ -150,6 +150,6 @@ fn after_wake(events: c_int) -> c_int {
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn epoll_wait(poll: c_int, events: *mut c_void, room: c_int, wait: c_int) -> c_int {
     let real = original!(c"epoll_wait", fn(c_int, *mut c_void, c_int, c_int) -> c_int);
-    // SAFETY: the same contract as the function that this stands in for.
+    // SAFETY: the same contract as the intercepted function.
     after_wake(unsafe { real(poll, events, room, true_wait(wait)) })
 }

@@ -1,4 +1,4 @@
-//! Reads, writes and syncs of the node's files.
+//! Intercepts reads, writes and fsyncs of the node's files to inject disk faults.
 
 use std::{
     ffi::{OsStr, c_char, c_int, c_void},
@@ -19,7 +19,7 @@ use crate::{
 const EIO: c_int = 5;
 const ENOSPC: c_int = 28;
 
-/// A piece of memory, as functions take several.
+/// The C library's `struct iovec`.
 #[repr(C)]
 pub struct Piece {
     start: *const c_void,
@@ -30,12 +30,13 @@ unsafe extern "C" {
     fn readlink(path: *const c_char, to: *mut u8, bytes: usize) -> isize;
 }
 
-/// Does something with the path of an open file, if it is one of the node's. Takes no memory from the heap before that
-/// is certain: who writes to a pipe may be in the middle of a signal.
+/// Calls `then` with the path of an open file, if the file is in the node's data directory.
+///
+/// Does not allocate before that check, because a signal handler may be writing to a pipe.
 pub fn stored<T>(file: c_int, then: impl FnOnce(&Path) -> T) -> Option<T> {
     let (mut link, mut path) = ([0; 32], [0; 4096]);
     write!(&mut link[..], "/proc/self/fd/{file}").ok()?;
-    // SAFETY: a zero follows the link's name, and there is room for as many bytes as are asked for.
+    // SAFETY: `link` is NUL-terminated, and the length passed is the size of `path`.
     let bytes = unsafe { readlink(link.as_ptr().cast(), path.as_mut_ptr(), path.len()) };
     let path = Path::new(OsStr::from_bytes(&path[..usize::try_from(bytes).ok()?]));
     // This includes the data directory itself, and unlinked files, which a power loss can bring back.
@@ -62,7 +63,7 @@ fn before_read(file: c_int) -> Result<(), c_int> {
     failing(FAILS_READS, EIO)
 }
 
-/// `at`: `None` is where the file stands.
+/// Applies disk faults to a write and journals the write. If `at` is `None`, the file's current offset is used.
 fn before_write(file: c_int, at: Option<i64>, bytes: usize) -> Result<(), c_int> {
     if get(Word::Files) == 0 {
         return Ok(());
@@ -77,7 +78,7 @@ fn before_write(file: c_int, at: Option<i64>, bytes: usize) -> Result<(), c_int>
 }
 
 fn sync(file: c_int, kind: u64, real: unsafe extern "C" fn(c_int) -> c_int) -> c_int {
-    // SAFETY: the same contract as the function that this stands in for.
+    // SAFETY: the same contract as the intercepted function.
     let sync = || unsafe { real(file) };
     if get(Word::Files) == 0 || !is_stored(file) {
         return sync();
@@ -99,7 +100,7 @@ fn sync(file: c_int, kind: u64, real: unsafe extern "C" fn(c_int) -> c_int) -> c
     synced
 }
 
-/// Some number. Real runs differ anyway.
+/// Returns a pseudo-random number. The run's seed is not used, because live runs are not deterministic.
 fn any() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0x9e37_79b9_7f4a_7c15);
     let next = LAST.load(Relaxed).wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -107,7 +108,7 @@ fn any() -> u64 {
     next >> 33
 }
 
-/// Functions that read or write: what is asked first, and then the C library's own.
+/// Defines read or write functions that call the `$before` hook and, if it succeeds, the C library.
 macro_rules! stands_in {
     ($before:ident: $($name:ident = $own:literal ($($given:ident: $type:ty),*) asks ($($asked:expr),*);)*) => {$(
         /// # Safety
@@ -116,7 +117,7 @@ macro_rules! stands_in {
         pub unsafe extern "C" fn $name(file: c_int, $($given: $type),*) -> isize {
             let real = original!($own, fn(c_int, $($type),*) -> isize);
             match $before(file, $($asked),*) {
-                // SAFETY: the same contract as the function that this stands in for.
+                // SAFETY: the same contract as the intercepted function.
                 Ok(()) => unsafe { real(file, $($given),*) },
                 Err(code) => fail(code) as isize,
             }
@@ -143,7 +144,7 @@ stands_in! { before_write:
 }
 
 fn total(from: *const Piece, pieces: c_int) -> usize {
-    // SAFETY: the caller gives so many pieces.
+    // SAFETY: the caller guarantees that `from` points to `pieces` elements.
     (0..pieces.max(0) as usize).map(|at| unsafe { &*from.add(at) }.bytes).sum()
 }
 

@@ -59,7 +59,7 @@ pub fn length() -> u64 {
     text(UNSYNCED).and_then(|path| path.metadata().ok()).map_or(0, |known| known.len())
 }
 
-/// `at`: `None` is the file's current offset.
+/// Journals the data that a write is about to overwrite. If `at` is `None`, the file's current offset is used.
 pub fn will_write(file: c_int, path: &Path, at: Option<i64>, bytes: usize) {
     let Some(known) = known(file) else { return };
     // SAFETY: the file is open.
@@ -181,7 +181,7 @@ fn add(fields: [u64; FIELDS - 3], path: &Path, payload: &[u8]) {
 }
 
 fn known(file: c_int) -> Option<Metadata> {
-    // SAFETY: it is open, and stays so.
+    // SAFETY: the descriptor is open, and `ManuallyDrop` keeps it from being closed.
     ManuallyDrop::new(unsafe { File::from_raw_fd(file) }).metadata().ok()
 }
 
@@ -192,7 +192,7 @@ fn read(file: c_int, at: u64, bytes: usize) -> Vec<u8> {
         return old;
     }
     let pread = original!(c"pread64", fn(c_int, *mut c_void, usize, i64) -> isize);
-    // SAFETY: there is room for so many bytes.
+    // SAFETY: `old` is `bytes` long.
     let mut read = |file| usize::try_from(unsafe { pread(file, old.as_mut_ptr().cast(), bytes, at as i64) }).ok();
     // The descriptor may be open for writing only.
     let read = read(file).or_else(|| read(File::open(format!("/proc/self/fd/{file}")).ok()?.as_raw_fd()));

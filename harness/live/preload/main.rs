@@ -1,10 +1,12 @@
-//! Stands between a real node and the C library, and does to it what a simulation does to a simulated one: its disk
-//! hangs, is slow, full or broken, its clocks are wrong, and what it had not synced is known once the power is gone.
+//! An `LD_PRELOAD` library that injects the simulator's disk and clock faults into a real node process.
 //!
-//! It is loaded into the node's process (`LD_PRELOAD`), whatever program that is. What is to happen stands in the
-//! `page` that Ferret writes to. Ferret's build script compiles it, without any other crate, and Ferret brings it
-//! along. Linux with the GNU C library only.
-#![expect(unsafe_code, reason = "taking the place of C library functions cannot be said in safe Rust")]
+//! The library intercepts C library calls, so it works with any broker. It makes the disk stall, slow down, fill up or
+//! fail, skews the clocks, and journals unsynced changes so that a power loss can undo them. Ferret controls it through
+//! a shared memory `page`.
+//!
+//! Ferret's build script compiles the library without dependencies, and the Ferret binary embeds it. It requires Linux
+//! with glibc.
+#![expect(unsafe_code, reason = "intercepting C library functions requires unsafe code")]
 
 mod clock;
 mod file;
@@ -16,14 +18,14 @@ mod shared;
 
 use std::ffi::{c_int, c_long, c_void};
 
-/// The C library's own function of a name: the next definition after ours.
+/// Looks up the C library's definition of an intercepted function, and caches the pointer.
 macro_rules! original {
     ($name:literal, fn($($type:ty),*) -> $result:ty) => {{
         static FOUND: std::sync::atomic::AtomicPtr<std::ffi::c_void> =
             std::sync::atomic::AtomicPtr::new(std::ptr::null_mut());
         let mut found = FOUND.load(std::sync::atomic::Ordering::Relaxed);
         if found.is_null() {
-            // SAFETY: the name is a C string, and the handle means the next definition.
+            // SAFETY: the name is a C string, and `RTLD_NEXT` is a valid handle.
             found = unsafe { $crate::dlsym($crate::NEXT, $name.as_ptr()) };
             FOUND.store(found, std::sync::atomic::Ordering::Relaxed);
         }
@@ -41,18 +43,18 @@ unsafe extern "C" {
     fn __errno_location() -> *mut c_int;
 }
 
-/// A time as the C library has it, on machines with 64 bits.
+/// The layout of `struct timespec` and `struct timeval` on 64-bit targets.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct Time {
     seconds: c_long,
-    /// Or microseconds, if a function is that old.
+    /// Nanoseconds in a `timespec`, microseconds in a `timeval`.
     parts: c_long,
 }
 
-/// How functions of the C library fail.
+/// Sets `errno` to `code` and returns -1.
 fn fail(code: c_int) -> c_int {
-    // SAFETY: the place belongs to this thread.
+    // SAFETY: `errno` is thread-local, and its address is always valid.
     unsafe { *__errno_location() = code };
     -1
 }

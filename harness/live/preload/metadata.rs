@@ -29,7 +29,7 @@ type Name = *const c_char;
 fn resolve(directory: c_int, name: Name) -> Option<PathBuf> {
     // SAFETY: the intercepted function takes a C string.
     let name = (!name.is_null()).then(|| unsafe { CStr::from_ptr(name) })?.to_bytes();
-    // The journal is opened for every entry.
+    // Skip the journal itself, which is opened for every entry.
     if name == text(UNSYNCED)?.as_os_str().as_bytes() {
         return None;
     }
@@ -82,7 +82,8 @@ fn before_ftruncate(file: c_int, length: i64) -> Option<Lock> {
     stored(file, |path| Lock::take().inspect(|_| journal::will_truncate(file, path, length)))?
 }
 
-/// `None` unless `path` leads to a regular file of the node. Opening a FIFO would block.
+/// Journals a truncation. Returns `None` unless `path` is a regular file of the node, because opening a FIFO would
+/// block.
 fn will_truncate(path: &Path, length: i64) -> Option<()> {
     let file = path.is_file().then(|| File::open(path))?.ok()?;
     stored(file.as_raw_fd(), |path| journal::will_truncate(file.as_raw_fd(), path, length))

@@ -1,38 +1,39 @@
-//! What Ferret orders, and what came of it: a page of memory that both have, as numbers of 64 bits.
+//! The layout of the memory page that Ferret shares with the preloaded library: fault settings and effect counters, as
+//! 64-bit words.
 //!
-//! Ferret has this file too.
+//! This file is compiled into both Ferret and the library.
 
-/// The numbers, by their place in the page.
+/// The index of each 64-bit word in the shared page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(usize)]
 pub enum Word {
-    /// Whether the node's files matter: if not, nobody asks which file it is.
+    /// Nonzero if file I/O is intercepted. At 0, reads, writes and fsyncs skip the path lookup.
     Files,
-    /// What has to wait: 1 syncs, 2 reads and writes too.
+    /// The stall level: 1 blocks fsyncs, and 2 also blocks reads and writes.
     Stall,
-    /// How much longer each sync takes, in nanoseconds: at least, and at most.
+    /// The minimum extra latency of each fsync, in nanoseconds. `SlowMax` is the maximum.
     SlowMin,
     SlowMax,
-    /// What fails, as a sum of `FAILS_…`.
+    /// The operations that fail, as a bit mask of the `FAILS_*` constants.
     Fails,
-    /// How much longer each wake-up for events takes, in nanoseconds.
+    /// The extra delay after each `epoll_wait` that returns events, in nanoseconds.
     Wake,
-    /// Whether any clock is wrong.
+    /// Nonzero if a clock is skewed.
     Clocks,
-    /// Odd while the next ones are written.
+    /// The seqlock counter for the clock words below. It is odd while Ferret updates them.
     ClocksTurn,
-    /// The monotonic clock's true time of the last change, and what it is ahead since then, in nanoseconds. The wall
-    /// clock is ahead as much.
+    /// The real monotonic time of the last clock change, in nanoseconds. `Ahead` is the offset of the monotonic and
+    /// wall clocks at that time.
     Since,
     Ahead,
-    /// So many parts per million both clocks gain since then; minus a million: they stand still.
+    /// The drift of both clocks since the last change, in parts per million. At -1,000,000 the clocks are frozen.
     Gain,
-    /// The wall clock is ahead by so much more.
+    /// An additional offset of the wall clock only, in nanoseconds.
     WallAhead,
-    /// What the wall clock shows if it stands still, in nanoseconds; 0: it goes.
+    /// The time at which the wall clock is frozen, in nanoseconds, or 0 if the clock is running.
     WallStands,
-    /// From here on the node counts: operations that had to wait, syncs that took longer, operations that failed,
-    /// wake-ups that took longer, and wrong readings of a clock.
+    /// The first of five counters that the node increments: stalled operations, slowed fsyncs, failed operations,
+    /// delayed wake-ups and skewed clock reads.
     Held,
     Slowed,
     Failed,
@@ -44,14 +45,14 @@ pub const WORDS: usize = Word::Misread as usize + 1;
 
 pub const FAILS_SYNCS: u64 = 1;
 pub const FAILS_READS: u64 = 2;
-/// Writes find no room.
+/// Writes fail with `ENOSPC`.
 pub const FAILS_WRITES: u64 = 4;
 
-/// Parts of a clock's rate.
+/// The scale of clock drift, which is given in parts per million.
 pub const MILLION: i64 = 1_000_000;
 
-/// Where a process finds the page, the folder whose files are meant, and the file in which it writes down what is not
-/// synced yet.
+/// The environment variable with the path of the shared page. `DATA` names the data directory, and `UNSYNCED` the undo
+/// journal.
 pub const PAGE: &str = "FERRET_PAGE";
 pub const DATA: &str = "FERRET_DATA";
 pub const UNSYNCED: &str = "FERRET_UNSYNCED";

@@ -1,10 +1,10 @@
-//! Real time: this is in somebody else's process, which no simulation has.
+//! Sleeps in real time. The library runs inside a real node process, never in a simulation.
 
 #![expect(clippy::disallowed_methods, reason = "a real process lives in real time")]
 
 use std::time::Duration;
 
-/// This thread waits.
+/// Blocks the current thread for `time`.
 pub fn pause(time: Duration) {
     std::thread::sleep(time);
 }

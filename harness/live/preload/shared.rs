@@ -1,4 +1,4 @@
-//! This process's view of the page.
+//! Maps the shared page into the node's process, and accesses its words.
 
 use std::{
     ffi::{CStr, OsStr, c_char, c_int, c_void},
@@ -18,11 +18,11 @@ use crate::{
 
 pub type Page = [AtomicU64; WORDS];
 
-/// For a process that was given no page: nothing is ordered.
+/// The fallback for a process without a shared page. It enables no faults.
 static NOTHING: Page = [const { AtomicU64::new(0) }; WORDS];
 static FOUND: AtomicPtr<Page> = AtomicPtr::new(ptr::null_mut());
 
-/// How often whoever has to wait looks whether it still has to.
+/// How often a stalled operation checks whether the stall has ended.
 const LOOK: Duration = Duration::from_millis(2);
 
 unsafe extern "C" {
@@ -30,10 +30,10 @@ unsafe extern "C" {
     fn mmap(at: *mut c_void, bytes: usize, may: c_int, flags: c_int, file: c_int, offset: i64) -> *mut c_void;
 }
 
-/// The page. The C library's functions are called before this process's `main`, so that nothing is ready but this.
+/// Returns the shared page. It is mapped on first use, because intercepted functions can be called before `main`.
 pub fn page() -> &'static Page {
     let found = FOUND.load(Relaxed);
-    // SAFETY: null, or what `find` has found, which stays to the end of the process.
+    // SAFETY: the pointer is null or was stored by `map_page`, whose result lives until the process exits.
     match unsafe { found.as_ref() } {
         Some(page) => page,
         None => find(),
@@ -45,8 +45,8 @@ fn find() -> &'static Page {
     const CLOSE_ON_EXEC: c_int = 0o2_000_000;
     const MAY_READ_WRITE: c_int = 3;
     const SHARED: c_int = 1;
-    // SAFETY: the names are C strings; what `mmap` gives is as long as the page, and nobody takes it away. A file that
-    // is too short for it would end the process at the first look: Ferret writes it whole before it starts anybody.
+    // SAFETY: the path is a C string. The mapping has the size of a `Page` and is never unmapped. A shorter file would
+    // raise `SIGBUS` on access, but Ferret writes the whole file before it starts a node.
     let page = unsafe {
         let path = variable(PAGE);
         let file = if path.is_null() { -1 } else { open(path, READ_WRITE | CLOSE_ON_EXEC, 0) };
@@ -64,17 +64,17 @@ fn find() -> &'static Page {
 fn variable(name: &str) -> *const c_char {
     let mut text = [0; 32];
     text[..name.len()].copy_from_slice(name.as_bytes());
-    // SAFETY: the name is shorter than the place, so a zero follows.
+    // SAFETY: the name is shorter than the zeroed buffer, so it is NUL-terminated.
     unsafe { getenv(text.as_ptr().cast()) }
 }
 
 pub fn text(name: &str) -> Option<&'static Path> {
     let value = variable(name);
-    // SAFETY: null, or a C string of the environment. Programs that change theirs do not change this.
+    // SAFETY: the value is a C string in the environment. Nodes do not modify Ferret's variables.
     (!value.is_null()).then(|| Path::new(OsStr::from_bytes(unsafe { CStr::from_ptr(value) }.to_bytes())))
 }
 
-/// The folder whose files are meant.
+/// Returns the node's data directory. Disk faults apply only to files below it.
 pub fn data() -> Option<&'static Path> {
     text(DATA)
 }

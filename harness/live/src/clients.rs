@@ -1,4 +1,5 @@
-//! The scenario's own clients on real processes: tasks of this process, each with wires of its own to every node.
+//! Runs the scenario's clients against a live cluster. Each client is a task in this process, with a separate proxy
+//! link to every node.
 
 use std::{
     cell::{Cell, RefCell},
@@ -22,7 +23,7 @@ use super::{
     wires::{CLIENTS, Wires},
 };
 
-/// Clients are numbered from here on where a node could be meant too.
+/// The offset added to client ids where they share an id space with nodes.
 const FIRST: u64 = 1 << 32;
 
 fn party(client: u32) -> NodeId {
@@ -30,13 +31,13 @@ fn party(client: u32) -> NodeId {
 }
 
 struct Client {
-    /// Begins it anew.
+    /// Creates the client's future, at the start and after each crash.
     boot: Box<dyn Fn() -> LocalBoxFuture<'static, ()>>,
     task: AbortHandle,
     pace: Rc<Pace>,
 }
 
-/// How late a client gets to do something.
+/// The delay that a slow-client fault adds to each poll of a client.
 #[derive(Default)]
 struct Pace {
     delay: Cell<Duration>,
@@ -44,7 +45,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Runs the client. While there is a delay, each of its steps comes later by that.
+    /// Runs the client, and sleeps for the current delay before each poll.
     async fn keep(&self, mut client: LocalBoxFuture<'static, ()>) {
         let mut rest: Option<LocalBoxFuture<'static, ()>> = None;
         poll_fn(|context| {
@@ -63,10 +64,10 @@ impl Pace {
 pub struct Clients {
     platform: RealPlatform,
     wires: Wires,
-    /// Where each node takes clients, and how they log in there.
+    /// The AMQP address and credentials of each node.
     doors: Rc<BTreeMap<NodeId, Door>>,
     clients: RefCell<Vec<Client>>,
-    /// Clients that crashed, and connections that were reset, so far.
+    /// The number of client crashes so far. `reset` counts connection resets.
     crashed: Cell<u64>,
     reset: Cell<u64>,
 }
@@ -99,18 +100,18 @@ impl Venue for Clients {
             let Some(door) = doors.get(&node) else { return String::new() };
             let mut known = known.borrow_mut();
             let laid = known.entry(node).or_insert_with(|| {
-                // Without a port there is nobody to connect to, which a client has to live with.
+                // If no port can be opened, the address is empty and the client sees a connection failure.
                 wires.lay_for(party(client), (CLIENTS, node), door.address.clone()).unwrap_or_default()
             });
             door.url(laid)
         })
     }
 
-    /// A client that goes without a word: in one process with the others, it can only hang up.
+    /// Does nothing. A live client shares this process, so it cannot vanish without closing its sockets.
     fn unplug(_: &RealPlatform) {}
 }
 
-/// Who the scenario's clients are, by the name of their group, and how publishers are to behave.
+/// The scenario's clients by group name, and the controls for publisher misbehaviour.
 pub struct Cast {
     pub clients: Rc<Clients>,
     pub groups: BTreeMap<String, Vec<MachineId>>,
@@ -125,7 +126,7 @@ impl Cast {
         }
     }
 
-    /// Begins what troubles the group, or ends it.
+    /// Starts a client fault on every client of `group`, or ends the fault if `begins` is false.
     pub fn trouble(&self, group: &str, trouble: &ClientTrouble, begins: bool) {
         self.each(group, |machine, client| match trouble {
             ClientTrouble::Slow { poll } => client.pace.delay.set(if begins { *poll } else { Duration::ZERO }),
@@ -159,7 +160,7 @@ impl Cast {
         self.clients.reset.get()
     }
 
-    /// How often the group has felt such trouble so far.
+    /// Returns how often this kind of client fault has taken effect so far.
     pub fn felt(&self, group: &str, trouble: &ClientTrouble) -> u64 {
         let mut felt = 0;
         self.each(group, |machine, client| {

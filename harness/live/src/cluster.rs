@@ -1,4 +1,5 @@
-//! The nodes of one run, whoever's they are: started, ended and stopped, and reached through the wires.
+//! The nodes of a live run, whether started by Ferret or already running. Starts, kills and pauses them, and routes
+//! their traffic through the proxy.
 
 use std::{
     collections::BTreeMap,
@@ -28,12 +29,12 @@ use super::{
     wires::{CLIENTS, Wires},
 };
 
-/// A node of a cluster that this run starts: a process with ports and a folder of its own.
+/// The command line, environment and data directory of a node that Ferret starts.
 pub struct Launch {
     pub program: PathBuf,
     pub arguments: Vec<String>,
     pub variables: Vec<(&'static str, String)>,
-    /// Where the node keeps what it stores.
+    /// The node's data directory.
     pub data: PathBuf,
 }
 
@@ -41,25 +42,27 @@ enum Host {
     Ours {
         launch: Launch,
         running: Option<Child>,
-        /// Its disk and its clocks, if they can be disturbed.
+        /// Controls the node's disk and clock faults. `None` if the preload library is not in use.
         machine: Option<Box<Machine>>,
     },
-    /// Runs already, and takes orders by the user's commands, if at all.
+    /// A node that was already running. Ferret can control it only through the user's shell commands.
     Theirs { is_up: bool, is_paused: bool },
 }
 
-/// The nodes of one run, and what connects them. What it has started ends with it, however it ends; what it has ended
-/// of others is started.
+/// The nodes of one run, and the proxy between them.
+///
+/// On drop, the nodes that Ferret started are killed, and external nodes that Ferret killed or paused are started or
+/// resumed.
 pub struct Cluster {
     folder: PathBuf,
     hosts: BTreeMap<NodeId, Host>,
-    /// Where each node takes clients, past the wires.
+    /// The direct AMQP address of each node, which bypasses the proxy.
     clients: BTreeMap<NodeId, String>,
-    /// Where clients reach each node, through the wires.
+    /// The proxy address at which clients reach each node.
     pub entrances: BTreeMap<NodeId, String>,
     pub wires: Wires,
     commands: Commands,
-    /// The user's commands that have not ended yet.
+    /// The user's shell commands that are still running.
     orders: Vec<(Order, Child)>,
     pub(super) management: Management,
     /// The APIs that must respond before their nodes count as up.
@@ -69,7 +72,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Nobody runs yet. Logs go to `folder`.
+    /// Creates a cluster without nodes. Node logs go to `folder`.
     pub fn new(folder: &Path, wires: Wires) -> Self {
         Self {
             folder: folder.to_owned(),
@@ -85,11 +88,12 @@ impl Cluster {
         }
     }
 
-    /// Adds a node to be started, which takes clients at the address `clients`.
+    /// Adds a node for Ferret to start. `clients` is the node's AMQP address.
     pub fn add(&mut self, node: NodeId, mut launch: Launch, clients: String) -> Result<(), LiveError> {
         let mut machine = None;
         if self.wires.can_be_cut() && machine::is_within_reach() {
-            let new = Machine::new(&launch.data).map_err(LiveError::io("set up a file in memory"))?;
+            let new = Machine::new(&launch.data)
+                .map_err(LiveError::io("create the in-memory files for the preload library"))?;
             launch.variables.extend(new.variables());
             machine = Some(Box::new(new));
         }
@@ -97,13 +101,13 @@ impl Cluster {
         self.open_entrance(node, clients)
     }
 
-    /// Adds a node that runs already.
+    /// Adds an external node that is already running.
     pub fn add_running(&mut self, node: NodeId, clients: String) -> Result<(), LiveError> {
         self.hosts.insert(node, Host::Theirs { is_up: true, is_paused: false });
         self.open_entrance(node, clients)
     }
 
-    /// Nodes that are started from now on run this program.
+    /// Sets the executable for the nodes that are started from now on.
     pub fn run_from_now_on(&mut self, program: &Path) {
         for host in self.hosts.values_mut() {
             if let Host::Ours { launch, .. } = host {
@@ -122,7 +126,7 @@ impl Cluster {
         }
     }
 
-    /// What ends, starts and stops nodes that ran already.
+    /// Sets the shell commands that kill, start, pause and resume external nodes.
     pub fn obey(&mut self, commands: Commands) {
         self.commands = commands;
     }
@@ -138,7 +142,7 @@ impl Cluster {
         self.hosts.keys().copied().collect()
     }
 
-    /// Where nodes take clients, past the wires.
+    /// Returns the direct AMQP addresses of the nodes, which bypass the proxy.
     pub fn clients(&self) -> Vec<String> {
         self.clients.values().cloned().collect()
     }
@@ -205,13 +209,13 @@ impl Cluster {
         self.hosts.iter().filter(|(_, host)| matches!(host, Host::Ours { running: None, .. })).map(|(node, _)| *node)
     }
 
-    /// Bytes of memory that the nodes take which this run has started, with all processes that they have started.
+    /// Returns the total resident memory, in bytes, of the nodes that Ferret started and their child processes.
     pub fn memory(&self) -> u64 {
         self.sizes().into_iter().flatten().map(|(memory, _)| memory).sum()
     }
 
-    /// The same for each node, in the order of their numbers, with the folder that it stores to; `None` for those that
-    /// ran already.
+    /// Returns the resident memory in bytes and the data directory of each node, ordered by id. The entry of an
+    /// external node is `None`.
     pub fn sizes(&self) -> Vec<Option<(u64, &Path)>> {
         let mut groups: BTreeMap<u32, u64> = BTreeMap::new();
         for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
@@ -229,7 +233,7 @@ impl Cluster {
         sizes.collect()
     }
 
-    /// Starts the node; false if it runs.
+    /// Starts the node. Returns false if it is already running.
     pub fn start_node(&mut self, node: NodeId) -> Result<bool, LiveError> {
         let log = self.log(node);
         match self.hosts.get_mut(&node) {
@@ -246,7 +250,8 @@ impl Cluster {
         }
     }
 
-    /// Ends the node's process at once, as `kill -9` does; false if it does not run.
+    /// Kills the node with SIGKILL, or an external node with the user's command. Returns false if the node is not
+    /// running.
     pub fn kill(&mut self, node: NodeId) -> Result<bool, LiveError> {
         match self.hosts.get_mut(&node) {
             Some(Host::Ours { running, .. }) => Ok(running.take().map(end).is_some()),
@@ -259,20 +264,20 @@ impl Cluster {
         }
     }
 
-    /// Has the node's process end by itself, as `kill` does; false if it does not run.
+    /// Sends SIGTERM to the node for a graceful shutdown. Returns false if the node is not running.
     pub fn tell_to_stop(&self, node: NodeId) -> Result<bool, LiveError> {
         let Some(Host::Ours { running: Some(child), .. }) = self.hosts.get(&node) else { return Ok(false) };
         let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
         Ok(pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok()))
     }
 
-    /// Removes all that a node has written, which must not run.
+    /// Deletes the node's data directory. The node must not be running.
     pub fn wipe(&self, node: NodeId) -> Result<(), LiveError> {
         let Some(Host::Ours { launch, .. }) = self.hosts.get(&node) else { return Ok(()) };
         fs::remove_dir_all(&launch.data).map_err(LiveError::io(format!("empty {}", launch.data.display())))
     }
 
-    /// Stops the process where it stands, or lets it go on.
+    /// Pauses the node's process (SIGSTOP), or resumes it (SIGCONT) if `paused` is false.
     pub fn pause(&mut self, node: NodeId, held: bool) -> Result<bool, LiveError> {
         match self.hosts.get_mut(&node) {
             Some(Host::Ours { running: Some(child), .. }) => {
@@ -289,7 +294,7 @@ impl Cluster {
         }
     }
 
-    /// The node's disk and clocks, if they can be disturbed.
+    /// Returns the control for the node's disk and clock faults, if the node supports them.
     pub fn machine(&mut self, node: NodeId) -> Option<&mut Machine> {
         match self.hosts.get_mut(&node) {
             Some(Host::Ours { machine, .. }) => machine.as_deref_mut(),
@@ -297,7 +302,7 @@ impl Cluster {
         }
     }
 
-    /// Gives a command of the user's to the shell, which may take its time.
+    /// Spawns the user's shell command for this action, without waiting for it to finish.
     fn order(&mut self, order: Order) -> Result<(), LiveError> {
         if let Some(mut command) = self.commands.of(order) {
             let child = command.spawn().map_err(LiveError::io("start a shell"))?;
@@ -306,10 +311,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Nodes whose process has ended by itself since this was last asked.
+    /// Returns the nodes whose process has exited by itself since the last call.
     ///
     /// # Errors
-    /// A command of the user's has failed.
+    /// Fails if one of the user's shell commands has failed.
     pub fn exited(&mut self) -> Result<Vec<NodeId>, LiveError> {
         let mut failed = None;
         self.orders.retain_mut(|(order, child)| match child.try_wait() {
@@ -347,20 +352,22 @@ impl Launch {
         Command::new(&self.program)
             .args(&self.arguments)
             .envs(self.variables.iter().map(|(name, value)| (name, value)))
-            // Held open for as long as we live: a node ends when its standard input does.
+            // A node exits when its standard input closes, so it cannot outlive Ferret.
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(log)
-            // Ctrl-C in a terminal is for us: the nodes are needed to the end.
+            // A separate process group keeps Ctrl-C from reaching the nodes, which Ferret needs until the run has
+            // ended.
             .process_group(0)
             .spawn()
             .map_err(LiveError::io(format!("start {}", self.program.display())))
     }
 }
 
-/// The group that a process belongs to. It may be gone meanwhile.
+/// Returns the process group id from a `/proc/PID` directory, or `None` if the process has exited.
 fn group_of(process: &Path) -> Option<u32> {
-    // The name in brackets may have any character: what follows it is state, parent, group.
+    // The command name in parentheses can contain any character. The fields after it are state, parent and process
+    // group.
     let stat = fs::read_to_string(process.join("stat")).ok()?;
     stat.rsplit_once(')')?.1.split_whitespace().nth(2)?.parse().ok()
 }
@@ -372,7 +379,7 @@ fn memory_of(process: &Path) -> Option<u64> {
 }
 
 fn end(mut child: Child) {
-    // It may be gone by itself.
+    // The process may have exited already.
     let _ = child.kill();
     let _ = child.wait();
 }
@@ -393,15 +400,16 @@ impl Drop for Cluster {
                 Host::Theirs { .. } => continue,
             };
             if let Some(mut command) = self.commands.of(order) {
-                // Whoever reads its output sees why, if it fails.
+                // If the command fails, the user sees the reason on its standard error.
                 let _ = command.status();
             }
         }
     }
 }
 
-/// Addresses that were free a moment ago. They lie below those that the system gives to whoever connects somewhere: a
-/// node that starts after some seconds finds its port free still.
+/// Returns `count` loopback addresses whose ports are currently free.
+///
+/// The ports are below the ephemeral range, so no outgoing connection takes one before its node has started.
 pub async fn free_ports(count: usize) -> Result<Vec<String>, LiveError> {
     const FIRST: u32 = 10_000;
     const COUNT: u32 = 20_000;
@@ -412,7 +420,7 @@ pub async fn free_ports(count: usize) -> Result<Vec<String>, LiveError> {
             break;
         }
         let port = FIRST + (begin + offset) % COUNT;
-        // Taken by somebody else: the next one.
+        // Skip ports that are in use.
         held.extend(TcpListener::bind(format!("127.0.0.1:{port}")).await.ok());
     }
     if held.len() < count {

@@ -1,4 +1,4 @@
-//! What each step of a timeline comes down to on real processes, and on the wires between them.
+//! Translates timeline steps into operations on real processes and on the proxied links between them.
 
 use std::time::Duration;
 
@@ -11,38 +11,38 @@ use super::{
     wires::{CLIENTS, Way},
 };
 
-/// Something done to the cluster, or to its clients, at one moment.
+/// A single operation on the cluster or its clients.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Deed {
-    /// Makes directions slow.
+    /// Applies a link impairment, such as latency, to these directed links.
     Worsen(Vec<Way>, Weather),
     Clear(Vec<Way>),
     Cut(Vec<Way>),
     Join(Vec<Way>),
     Kill(NodeId),
-    /// Has the process end by itself, which may take its time.
+    /// Requests a graceful shutdown, which may take some time.
     Stop(NodeId),
-    /// The machine is gone, which nobody is told, with what was not synced.
+    /// Emulates a power loss: unsynced writes are lost, and peers do not see the connections close.
     LosePower(NodeId),
     Wipe(NodeId),
     Start(NodeId),
     Pause(NodeId),
     Resume(NodeId),
     Reset(NodeId),
-    /// Something is wrong with the node's disk or clocks, or is not any more.
+    /// Injects a disk, CPU or clock fault into the node. `Remove` undoes it.
     Ail(NodeId, Ailment),
     Cure(NodeId, Ailment),
-    /// So many bits on its disk flip.
+    /// Flips this number of bits in the node's files.
     Rot(NodeId, u64),
     ResetClients(String),
-    /// Again and again.
+    /// Resets a client group's connections repeatedly, at this interval.
     Churn(String, Duration),
-    /// Something is wrong with a group of clients, or is not any more.
+    /// Injects a fault into a client group. `RemoveClientFault` undoes it.
     Trouble(String, ClientTrouble),
     Relieve(String, ClientTrouble),
 }
 
-/// Both directions between each of `these` and each of `those`.
+/// Returns the links, in both directions, between each node in `left` and each node in `right`.
 fn between(these: &[NodeId], those: &[NodeId]) -> Vec<Way> {
     let pairs = these.iter().flat_map(|one| those.iter().map(move |other| (*one, *other)));
     pairs.filter(|(one, other)| one != other).flat_map(|(one, other)| [(one, other), (other, one)]).collect()
@@ -52,14 +52,14 @@ fn others(nodes: &[NodeId], inside: &[NodeId]) -> Vec<NodeId> {
     nodes.iter().copied().filter(|node| !inside.contains(node)).collect()
 }
 
-/// All directions from and to these nodes, also those of clients.
+/// Returns the links between the `inside` nodes and all other nodes and clients, in both directions.
 pub fn around(inside: &[NodeId], nodes: &[NodeId]) -> Vec<Way> {
     let mut all = others(nodes, inside);
     all.push(CLIENTS);
     between(inside, &all)
 }
 
-/// The directions that an action cuts.
+/// Returns the directed links that an action cuts or impairs.
 pub fn ways(action: &Action<Named>, nodes: &[NodeId]) -> Vec<Way> {
     match action {
         Action::Partition(Partition::Isolate(inside)) | Action::Flap { isolate: inside, .. } => {
@@ -84,7 +84,7 @@ pub fn ways(action: &Action<Named>, nodes: &[NodeId]) -> Vec<Way> {
     }
 }
 
-/// What an action does to a node's disk or clocks, for as long as it lasts.
+/// Returns the targets and the disk, CPU or clock fault that applies while `action` lasts, if any.
 pub fn ailment(action: &Action<Named>) -> Option<(&Named, Ailment)> {
     match action {
         Action::DiskStall { node, what } => Some((node, Ailment::Stall(*what))),
@@ -95,7 +95,7 @@ pub fn ailment(action: &Action<Named>) -> Option<(&Named, Ailment)> {
     }
 }
 
-/// What an action comes down to, and how long after its beginning.
+/// Returns the operations that implement `action`, each with its offset from the start of the step.
 pub fn deeds(action: &Action<Named>, lasts: Option<Duration>, nodes: &[NodeId]) -> Vec<(Duration, Deed)> {
     let now = |deed| (Duration::ZERO, deed);
     let each = |named: &Named, deed: fn(NodeId) -> Deed| named.nodes.iter().map(|node| now(deed(*node))).collect();

@@ -1,5 +1,5 @@
-//! A cluster that runs already: its clients go through the wires, and the user's own commands do to nodes what nobody
-//! else can.
+//! Attaches to a cluster that is already running. Clients connect through the proxy, and the user's shell commands
+//! kill, start, pause and resume nodes.
 
 use std::{
     fmt,
@@ -15,7 +15,7 @@ use super::{
     LiveError, cluster::Cluster, http_api::HttpApi, management::Management, passwords::mask_passwords, wires::Wires,
 };
 
-/// The variable in which a command finds the node's number.
+/// The environment variable that passes the node's number to the user's shell command.
 const NODE: &str = "NODE";
 
 const INVALID_URL: &str = "this is not an AMQP URL: write amqp://USER:PASSWORD@HOST:PORT/VHOST, and percent-encode \
@@ -24,10 +24,10 @@ const INVALID_URL: &str = "this is not an AMQP URL: write amqp://USER:PASSWORD@H
 /// Shell commands for a node whose number is in `$NODE`.
 #[derive(Clone, Debug, Default)]
 pub struct Commands {
-    /// Ends the node, as abruptly as the user likes.
+    /// The command that stops the node, gracefully or not.
     pub kill: Option<String>,
     pub start: Option<String>,
-    /// Stops the node where it stands.
+    /// The command that suspends the node's process.
     pub pause: Option<String>,
     pub resume: Option<String>,
 }
@@ -52,7 +52,7 @@ impl fmt::Display for Order {
 }
 
 impl Commands {
-    /// `None`: there is none for this.
+    /// Returns the shell command for this action, or `None` if the user gave none.
     pub fn of(&self, order: Order) -> Option<Command> {
         let (text, node) = match order {
             Order::Kill(node) => (&self.kill, node),
@@ -67,29 +67,30 @@ impl Commands {
     }
 }
 
-/// A node of a running cluster, as its URL says.
+/// The address, credentials and virtual host of a node, parsed from its AMQP URL.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Door {
     /// Host and port.
     pub address: String,
-    /// The URL up to the host, and from behind the port on.
+    /// The parts of the URL before the host and after the port.
     around: (String, String),
     api: Option<HttpApi>,
 }
 
 impl Door {
-    /// A node that lets everybody in as `guest`. Its URL ends with the port: clients differ on what a `/` alone means.
+    /// Returns an endpoint with the `guest` login. Its URL has no trailing `/`, because client libraries interpret that
+    /// differently.
     pub fn open(address: &str) -> Self {
         Self { address: address.to_owned(), around: ("amqp://guest:guest@".to_owned(), String::new()), api: None }
     }
 
-    /// The same login at another address.
+    /// Returns the endpoint's URL with the host and port replaced by `address`.
     pub fn url(&self, address: &str) -> String {
         let (before, behind) = &self.around;
         format!("{before}{address}{behind}")
     }
 
-    /// The URL as it may be written down: without a password.
+    /// Returns the URL with its password masked, for logs and reports.
     pub fn shown(&self) -> String {
         mask_passwords(&self.url(&self.address))
     }
@@ -113,7 +114,10 @@ impl std::str::FromStr for Door {
         // The parser's own errors may quote the password.
         let uri: AMQPUri = url.parse().map_err(|_| INVALID_URL)?;
         if uri.scheme == AMQPScheme::AMQPS {
-            return Err("give a port without TLS: what is encrypted cannot be followed".to_owned());
+            return Err(
+                "Ferret cannot inspect encrypted traffic to the broker: use an amqp:// URL with a port without TLS"
+                    .to_owned(),
+            );
         }
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let (authority, behind) = rest.find(['/', '?']).map_or((rest, ""), |at| rest.split_at(at));
@@ -127,7 +131,7 @@ impl std::str::FromStr for Door {
     }
 }
 
-/// Lays wires to nodes that run already.
+/// Builds a [`Cluster`] from nodes that are already running, and opens a proxy link to each.
 pub async fn join(folder: &Path, doors: &[Door], commands: &Commands) -> Result<Cluster, LiveError> {
     let mut cluster = Cluster::new(folder, Wires::default());
     for (node, door) in (1..).map(NodeId).zip(doors) {

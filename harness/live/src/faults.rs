@@ -1,4 +1,4 @@
-//! The timeline of a scenario, played on real processes and on the wires between them.
+//! Executes a scenario's fault timeline on real processes and on the proxied links between them.
 
 mod restarts;
 
@@ -20,27 +20,27 @@ use warren_platform::NodeId;
 
 use super::{LiveError, clients::Cast, cluster::Cluster, deeds, deeds::Deed, wires::Way};
 
-/// After this, an application's own queue is meant, whatever its name.
+/// How long a step waits for the scenario's queue before it falls back to a queue that the application declared.
 const OWN_NAME_WAIT: Duration = Duration::from_secs(1);
 
 /// A node is killed this long after SIGTERM.
 const STOP_PATIENCE: Duration = Duration::from_secs(30);
 
-/// A fault under way.
+/// A fault that has started and not yet ended.
 struct Active {
     fault: u32,
     action: Action<Named>,
     ends: Option<Nanos>,
-    /// What is still to be done, and when; the next one first.
+    /// The remaining operations with their due times, earliest first.
     due: Vec<(Nanos, Deed)>,
-    /// What ends it: the opposite of what was done and not undone.
+    /// The operations that undo the fault's current changes. They run when the fault ends.
     undo: Vec<Deed>,
-    /// Held-up streams before it began, on the ways that it cuts.
+    /// The links that the fault affects. `held_before` is their count of delayed transfers when the fault started.
     ways: Vec<Way>,
     held_before: u64,
-    /// How often those concerned had felt such a thing before it began.
+    /// The targets' count of operations affected by this kind of fault, taken when the fault started.
     felt_before: u64,
-    /// What it did, in words.
+    /// Descriptions of the fault's effects so far.
     done: Vec<String>,
 }
 
@@ -49,16 +49,17 @@ pub struct Timeline {
     recorder: Rc<Recorder>,
     view: Rc<RefCell<ClusterView>>,
     active: Vec<Active>,
-    /// How many faults hold each node down.
+    /// The number of faults that keep each node down.
     down: BTreeMap<NodeId, u32>,
-    /// Nodes that were told to stop and run still, and until when they may.
+    /// Nodes that are shutting down gracefully, each with the deadline at which it is killed.
     stopping: BTreeMap<NodeId, Nanos>,
-    /// Machines without power, and the directions that are cut until they are back.
+    /// Powered-off nodes, each with the links that stay cut until it restarts.
     dark: BTreeMap<NodeId, Vec<Way>>,
-    /// The scenario's own clients.
+    /// The built-in clients. `None` if an application replaces them.
     pub cast: Option<Cast>,
     seed: u64,
-    /// Whether a fault may harm clients of any node. Warren promises to serve those that it does not touch.
+    /// Whether every fault counts as affecting all nodes. False for Warren, which guarantees service on nodes that the
+    /// fault does not target.
     harms_all: bool,
     /// Nodes whose last process exited before it served clients.
     failed_boots: BTreeSet<NodeId>,
@@ -95,7 +96,7 @@ impl Timeline {
         }
     }
 
-    /// Ends what is over and begins what is due.
+    /// Ends expired faults, and runs the operations and steps that are due.
     pub fn act(&mut self, cluster: &mut Cluster) -> Result<(), LiveError> {
         let now = self.recorder.now();
         while let Some(over) = self.active.iter().position(|active| active.ends.is_some_and(|ends| ends <= now)) {
@@ -140,14 +141,15 @@ impl Timeline {
         Ok(())
     }
 
-    /// Whether the step has begun, with all that it does at once.
+    /// Returns whether the step has started and its immediate operations have run.
     pub fn has_begun(&self, number: u32) -> bool {
         let active = self.active.iter().find(|active| active.fault == number);
         let is_done = |began: u64| active.is_none_or(|active| active.due.iter().all(|(at, _)| at.0 > began));
         self.scheduler.record(number).began_ns.is_some_and(is_done)
     }
 
-    /// Ends a step that has met nobody, since its nodes are down; what is to be said of that.
+    /// Ends a step that has no effect because its target nodes are down. Returns the reason if the step is over and had
+    /// no effect.
     pub fn end_idle(&mut self, number: u32, cluster: &mut Cluster) -> Result<Option<String>, LiveError> {
         if let Some(position) = self.active.iter().position(|active| active.fault == number) {
             let Active { action, done, .. } = &self.active[position];
@@ -162,7 +164,7 @@ impl Timeline {
         let FaultRecord { bit, effect, nodes, .. } = self.scheduler.record(number);
         let is_stopped = |node: &&NodeId| self.is_down(**node) && nodes.contains(&node.to_string());
         Ok((!bit).then(|| match self.down.keys().any(|node| is_stopped(&node)) {
-            true => format!("nothing: {} does not run", nodes.join(", ")),
+            true => format!("nothing: {} is not running", nodes.join(", ")),
             false => effect.clone(),
         }))
     }
@@ -207,7 +209,7 @@ impl Timeline {
         Ok(())
     }
 
-    /// How often those whom the action concerns have felt such a thing so far.
+    /// Returns how many operations of the action's targets this kind of fault has affected so far.
     fn felt(&self, action: &Action<Named>, cluster: &mut Cluster) -> u64 {
         if let (Action::Client { client, trouble }, Some(cast)) = (action, &self.cast) {
             return cast.felt(client, trouble);
@@ -244,13 +246,13 @@ impl Timeline {
                 let killed = self.take_down(*node, NodeDown::PowerLost, cluster)?;
                 if let Some(machine) = cluster.machine(*node) {
                     let taken = machine.lose_unsynced(self.seed ^ self.recorder.now().0);
-                    let lost = taken.map_err(LiveError::io(format!("take back what {node} had not synced")))?;
+                    let lost = taken.map_err(LiveError::io(format!("discard the unsynced writes of {node}")))?;
                     done = killed.then(|| format!("ended the process of {node} and lost {lost} unsynced bytes"));
                 }
             }
             Deed::Ail(node, ailment) => {
                 if let Some(machine) = cluster.machine(*node) {
-                    machine.ail(ailment.clone()).map_err(LiveError::io(format!("disturb {node}")))?;
+                    machine.ail(ailment.clone()).map_err(LiveError::io(format!("inject a fault into {node}")))?;
                     undo = Some(Deed::Cure(*node, ailment.clone()));
                     if ailment.slows() {
                         self.recorder.record(EventKind::Slowed { node: *node });
@@ -259,7 +261,7 @@ impl Timeline {
             }
             Deed::Cure(node, ailment) => {
                 if let Some(machine) = cluster.machine(*node) {
-                    machine.cure(ailment).map_err(LiveError::io(format!("leave {node} alone")))?;
+                    machine.cure(ailment).map_err(LiveError::io(format!("remove a fault from {node}")))?;
                     if ailment.slows() && !machine.is_slowed() {
                         self.recorder.record(EventKind::UpToSpeed { node: *node });
                     }
@@ -325,7 +327,7 @@ impl Timeline {
                 if cluster.pause(*node, true)? {
                     self.recorder.record(EventKind::Slowed { node: *node });
                     undo = Some(Deed::Resume(*node));
-                    done = Some(format!("stopped the process of {node}"));
+                    done = Some(format!("paused the process of {node}"));
                 }
             }
             Deed::Resume(node) => {
@@ -345,7 +347,7 @@ impl Timeline {
         Ok(())
     }
 
-    /// Ends the node's process at once. Whether it ran.
+    /// Kills the node's process. Returns whether it was running.
     fn take_down(&mut self, node: NodeId, how: NodeDown, cluster: &mut Cluster) -> Result<bool, LiveError> {
         *self.down.entry(node).or_default() += 1;
         let ran = cluster.kill(node)?;
@@ -368,7 +370,7 @@ impl Timeline {
         }
         let held = cluster.wires.held(&ways) - held_before;
         if held > 0 {
-            done.push(format!("held up what was sent {held} time{}", if held == 1 { "" } else { "s" }));
+            done.push(format!("delayed traffic {held} time{}", if held == 1 { "" } else { "s" }));
         }
         self.scheduler.end_step(fault);
         let description = if !done.is_empty() {
@@ -378,7 +380,7 @@ impl Timeline {
             let queues: Vec<&str> = view.queues().collect();
             match queues.is_empty() {
                 true => "it hit no node: there is no queue yet".to_owned(),
-                false => format!("it hit no node: does its queue exist? These do: {}", queues.join(", ")),
+                false => format!("it hit no node: check the queue name. Existing queues: {}", queues.join(", ")),
             }
         } else {
             effect::nothing(action.kind()).to_owned()

@@ -34,7 +34,7 @@ use super::{
     wires::Wires,
 };
 
-/// How often the timeline is looked at.
+/// The interval at which the fault timeline is polled.
 pub const STEP: Duration = Duration::from_millis(10);
 /// Unsynced writes of this age survive a power loss (Linux's `dirty_expire_centisecs`).
 const WRITEBACK: Duration = Duration::from_secs(30);
@@ -44,17 +44,17 @@ pub struct Ground {
     pub cluster: Cluster,
     /// The broker and its version: "RabbitMQ 4.2.5".
     pub broker: String,
-    /// Whether the broker promises to serve clients of nodes that no fault touches.
+    /// Whether the broker guarantees service to clients of nodes that no fault targets.
     serves_untouched: bool,
-    /// How clients log in, at the first node and the others.
+    /// The address and credentials for clients of each node, in node order.
     doors: Vec<Door>,
     pub recorder: Rc<Recorder>,
     pub view: View,
-    /// When the cluster was ready.
+    /// When the cluster became ready.
     pub began: Instant,
-    /// What the times of the history and of faults count from in the end.
+    /// The time origin. `finish` makes all event and fault times relative to it.
     pub zero: Nanos,
-    /// When this machine itself stood still.
+    /// The periods during which the host machine itself stalled.
     pub standstills: Standstills,
     growth: Growth,
     pub timeline: Timeline,
@@ -86,7 +86,7 @@ impl Ground {
         Ok(ground)
     }
 
-    /// Starts the nodes for the scenario's own clients. These declare their part of the definitions themselves.
+    /// Starts the nodes for the built-in clients, which declare their part of the definitions themselves.
     pub async fn prepare_for_own_clients(
         scenario: &Scenario,
         seed: u64,
@@ -168,7 +168,7 @@ impl Ground {
         })
     }
 
-    /// Where each node takes clients, and how they log in.
+    /// Returns the address and credentials for clients of each node.
     pub fn doors(&self) -> BTreeMap<NodeId, Door> {
         self.cluster.nodes().into_iter().zip(self.doors.iter().cloned()).collect()
     }
@@ -192,7 +192,7 @@ impl Ground {
         Ok(())
     }
 
-    /// The history up to now, and what every step did.
+    /// Returns a copy of the current history and fault records.
     pub fn so_far(&self) -> (History, Vec<FaultRecord>) {
         let faults = self.timeline.scheduler.records();
         let mut history = self.recorder.with(|history| history.clone());
@@ -201,7 +201,7 @@ impl Ground {
         (history, faults)
     }
 
-    /// Ends the nodes; the history, and what every step did.
+    /// Stops the nodes and returns the history and the fault records.
     pub fn finish(self) -> (History, Vec<FaultRecord>) {
         self.recorder.record(EventKind::Ended);
         let mut faults = self.timeline.scheduler.records();

@@ -1,4 +1,4 @@
-//! How large the nodes grow that this run has started: their memory and what they store, looked at every second.
+//! Samples the memory and disk usage of the nodes that Ferret started, once a second.
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
@@ -40,12 +40,12 @@ impl Growth {
     }
 }
 
-/// What the files below `path` take of the disk. They come and go meanwhile.
+/// Returns the disk space, in bytes, of the files under `path`. Files that disappear during the scan are ignored.
 fn stored_in(path: &Path) -> u64 {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let bytes = entries.map(|entry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => stored_in(&entry.path()),
-        // Whatever the size of the disk's own blocks.
+        // `st_blocks` is always in units of 512 bytes.
         Ok(metadata) => metadata.blocks() * 512,
         Err(_) => 0,
     });

@@ -1,13 +1,16 @@
-//! The same scenario, clients and checkers as in a simulation, against real processes: a cluster of Warren or RabbitMQ
-//! nodes on this machine, or one that runs already.
+//! Runs the simulation's scenarios, clients and checkers against real processes: a local Warren or RabbitMQ cluster, or
+//! an existing cluster.
 //!
-//! `cluster` starts and ends the nodes, as `warren`, `rabbitmq` or `existing` say; `wires` carries what nodes and
-//! clients say to each other and can hold it up, and `machine` disturbs a node's disk and clocks. `faults` plays the
-//! timeline on all of them, as `deeds` tells what each step comes down to and `possible` what cannot be done; `ground`
-//! is all of that together. `stage` has the scenario's own `clients` on it, from the first publish to the final drain,
-//! and `app` has somebody's own application; `growth` looks how large nodes get, and `standstill` watches the machine
-//! itself. What happened is recorded at the clients, so the same checkers judge it; what only a look into the nodes
-//! could show is left out.
+//! - `cluster` starts and stops the nodes, as configured by `warren`, `rabbitmq` or `existing`.
+//! - `wires` proxies peer and client traffic and can delay it. `machine` injects disk and clock faults.
+//! - `faults` executes the timeline, `fault_ops` translates steps into operations, and `capabilities` finds unsupported
+//!   steps.
+//! - `backend` combines these modules.
+//! - `builtin` runs the built-in `clients` from the first publish to the final drain. `app` runs a user's application.
+//! - `growth` samples the nodes' resource usage, and `standstill` detects stalls of the host.
+//!
+//! The history is recorded at the clients, so the same checkers apply. Checks that need the nodes' internal state are
+//! skipped.
 
 mod app;
 mod clients;
@@ -61,12 +64,12 @@ pub use warren::{NodePlan, run_node};
 use warren_platform::NodeId;
 use warren_types::ROOT;
 
-/// Who leads what, as the nodes were last heard to say.
+/// The shared view of queue leaders and members, as last reported by the nodes.
 type View = Rc<RefCell<ClusterView>>;
 
-/// How often the nodes are asked who leads what.
+/// The interval at which nodes are polled for queue leaders.
 const ASK: Duration = Duration::from_millis(200);
-/// A new cluster takes clients after some seconds; a busy machine may need more.
+/// The maximum time for a node to start accepting clients. Startup normally takes seconds, but longer on a busy host.
 const READY_LIMIT: Duration = Duration::from_secs(120);
 
 /// The settings of a new cluster that are not in its scenario.
@@ -76,7 +79,7 @@ struct StartOptions<'a> {
     wires: wires::Wires,
     /// The virtual host to which the scenario's queue names refer.
     vhost: &'a str,
-    /// Whether an application replaces the scenario's own clients.
+    /// Whether an application replaces the built-in clients.
     has_app: bool,
 }
 
@@ -86,11 +89,11 @@ fn note(text: &str) {
     let _ = writeln!(io::stderr(), "ferret: {text}");
 }
 
-/// What a node's process runs.
+/// The executable of a broker node.
 #[derive(Clone, Debug)]
 pub struct Program {
     pub path: PathBuf,
-    /// What it runs up to its first restart, if that is an older version.
+    /// An older executable that the node runs until its first restart, for upgrade tests.
     pub older: Option<PathBuf>,
 }
 
@@ -104,27 +107,27 @@ impl Program {
     }
 }
 
-/// What is tested.
+/// The broker under test.
 #[derive(Clone, Debug)]
 pub enum Broker {
-    /// Warren: nodes that are processes of this program.
+    /// Warren nodes, started from this executable.
     Warren(Program),
-    /// RabbitMQ: nodes that are processes of this `rabbitmq-server`.
+    /// RabbitMQ nodes, started from this `rabbitmq-server`.
     RabbitMq(Program),
-    /// A cluster that runs already: one door for each node, and what can be done to nodes.
+    /// An existing cluster: one endpoint for each node, and the user's commands for controlling nodes.
     Existing(Vec<Door>, Commands),
 }
 
-/// A cluster for measurements: so many nodes that reach each other directly. Data and logs go to `folder`.
+/// Starts a benchmark cluster of `nodes` nodes that connect directly, without proxies. Data and logs go to `folder`.
 ///
 /// # Errors
-/// What kept the cluster from running.
+/// Returns an error if the cluster fails to start.
 pub async fn start(broker: &Broker, nodes: u32, folder: &Path) -> Result<(Option<Cluster>, Vec<Door>), LiveError> {
     let text = format!(
         "version = 1\nname = \"load\"\nrun = {{ duration = \"1s\" }}\ncluster = {{ nodes = {nodes} }}\n\
          queues = [{{ name = \"load\" }}]\npublishers = [{{ name = \"load\", queue = \"load\", rate = 1 }}]"
     );
-    let scenario = Scenario::parse("load", &text).expect("this is a scenario");
+    let scenario = Scenario::parse("load", &text).expect("the benchmark scenario is valid");
     std::fs::create_dir_all(folder).map_err(LiveError::io(format!("write to {}", folder.display())))?;
     let options = StartOptions { view: &View::default(), wires: wires::Wires::none(), vhost: ROOT, has_app: false };
     let mut cluster = match broker {
@@ -138,17 +141,18 @@ pub async fn start(broker: &Broker, nodes: u32, folder: &Path) -> Result<(Option
     Ok((Some(cluster), doors))
 }
 
-/// A finished run.
+/// The result of a finished live run.
 pub struct Live {
     pub record: RunRecord,
     pub history: History,
 }
 
-/// Plays `scenario`, which must be [`playable`], on `broker`. Data and logs of nodes that are started go to `folder`.
-/// With an application, that takes the place of the scenario's own clients.
+/// Runs `scenario` on `broker`. The scenario must come from [`supported_scenario`].
+///
+/// Data and logs of started nodes go to `folder`. If `app` is given, it replaces the built-in clients.
 ///
 /// # Errors
-/// What kept the cluster from running.
+/// Returns an error if the cluster cannot be started or controlled.
 pub fn play(
     scenario: &Scenario,
     seed: u64,
@@ -159,7 +163,7 @@ pub fn play(
     play_with_ledger(scenario, seed, (broker, folder), app, stop).map(|(live, _)| live)
 }
 
-/// Like [`play`], and also returns the ledger of an application's messages.
+/// Like [`run_scenario`], but also returns the ledger of an application's messages.
 pub fn play_with_ledger(
     scenario: &Scenario,
     seed: u64,
@@ -180,23 +184,23 @@ pub fn play_with_ledger(
             None => stage::play(scenario, seed, (broker, folder), stop).await.map(|live| (live, None)),
         }
     });
-    // Clients may still wait for an answer.
+    // Do not block on shutdown: clients may still be waiting for a reply.
     runtime.shutdown_background();
     let (mut live, ledger) = live?;
     live.record.wall_seconds = began.elapsed().as_secs_f64();
     Ok((live, ledger))
 }
 
-/// Why a run on real processes could not be made, or not to its end.
+/// An error that prevented a live run from starting or finishing.
 #[derive(Debug, thiserror::Error)]
 pub enum LiveError {
     #[error("cannot {what}: {source}")]
     Io { what: String, source: io::Error },
-    #[error("{node} took no clients within {seconds} s; the nodes' logs are in {logs}")]
+    #[error("{node} did not accept clients within {seconds} s; the nodes' logs are in {logs}")]
     NotReady { node: NodeId, seconds: u64, logs: String },
-    #[error("{node} ended before it took clients; the nodes' logs are in {logs}")]
+    #[error("{node} exited before it accepted clients; the nodes' logs are in {logs}")]
     Ended { node: NodeId, logs: String },
-    #[error("RabbitMQ refused what the scenario needs: {why}; the nodes' logs are in {logs}")]
+    #[error("RabbitMQ rejected the scenario's setup: {why}; the nodes' logs are in {logs}")]
     Refused { why: String, logs: String },
     #[error("the command to {order} failed: {status}")]
     Order { order: String, status: ExitStatus },
@@ -209,8 +213,8 @@ impl LiveError {
     }
 }
 
-/// The scenario as it can be played on real processes: by the native client, without the steps that [`impossible`]
-/// names, the limits that are [`unmeasured`], and its swarm.
+/// Returns `scenario` adapted to a live run. It uses the native client, and omits [`unsupported_steps`],
+/// [`unsupported_thresholds`] and the swarm.
 pub fn playable(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario {
     let mut scenario = scenario.clone();
     let left_out: Vec<u32> = impossible(&scenario, broker, has_app).into_iter().map(|step| step.number).collect();
@@ -219,7 +223,7 @@ pub fn playable(scenario: &Scenario, broker: &Broker, has_app: bool) -> Scenario
     scenario.swarm = None;
     scenario.run.client = ClientKind::Native;
     if matches!(broker, Broker::Existing(..)) {
-        // Its policies are its own. The declarations say the same.
+        // Do not change the policies of an existing cluster. Queue arguments carry the same settings.
         scenario.queues.iter_mut().for_each(|queue| queue.rules.by_policy = false);
     }
     scenario.expect.effective_faults = scenario.expect.effective_faults.min(scenario.steps.len() as u64);

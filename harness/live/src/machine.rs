@@ -1,4 +1,5 @@
-//! The disk and the clocks of a real node, as the library in its process has them (`harness/preload`).
+//! Injects disk, CPU and clock faults into a real node by controlling the library that is preloaded into its process
+//! (`harness/preload`).
 
 use std::{
     env, fs, io,
@@ -20,15 +21,15 @@ use super::platter;
 #[path = "../preload/page.rs"]
 pub mod page;
 
-/// Empty where it cannot be compiled.
+/// The compiled preload library. Empty on platforms that do not support it.
 static LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
 
-/// Whether nodes can be given the library.
+/// Returns whether this build includes the preload library.
 pub const fn is_within_reach() -> bool {
     !LIBRARY.is_empty()
 }
 
-/// What is wrong with a machine.
+/// A disk, CPU or clock fault on a real node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Ailment {
     Stall(StallWhat),
@@ -37,25 +38,26 @@ pub enum Ailment {
 }
 
 impl Ailment {
-    /// Which count tells that it was felt, and in which words.
+    /// Returns the counter for this fault's effects, and the verb and noun that describe them.
     fn felt(&self) -> (Word, &'static str, &'static str) {
         match self {
             Self::Stall(_) => (Word::Held, "held", "disk operation"),
             Self::SlowSyncs(_) => (Word::Slowed, "slowed", "sync"),
             Self::Trouble(Trouble::SlowCpu { .. }) => (Word::Woken, "delayed", "wake-up"),
             Self::Trouble(Trouble::DiskError(_)) => (Word::Failed, "failed", "disk operation"),
-            Self::Trouble(_) => (Word::Misread, "falsified", "reading"),
+            Self::Trouble(_) => (Word::Misread, "skewed", "clock reading"),
         }
     }
 
-    /// The effect so far, in words, if there was one. `before` was counted when it began.
+    /// Describes the fault's effect, or returns `None` if it had none. `before` and `now` are the effect counts at the
+    /// fault's start and at present.
     pub fn effect(&self, before: u64, now: u64) -> Option<String> {
         let (_, verb, what) = self.felt();
         let count = now.saturating_sub(before);
         (count > 0).then(|| format!("{verb} {count} {what}{}", if count == 1 { "" } else { "s" }))
     }
 
-    /// Whether the node does not get on as it should meanwhile.
+    /// Returns whether the fault slows the node's processing or timers.
     pub fn slows(&self) -> bool {
         match self {
             Self::Trouble(Trouble::ClockDrift { gain }) => *gain < 0,
@@ -67,7 +69,7 @@ impl Ailment {
     }
 }
 
-/// What a wrong clock is like since its last change, in nanoseconds.
+/// The skew of a node's clocks as of the last change. Times are in nanoseconds, and `gain` is in parts per million.
 #[derive(Default)]
 struct Clock {
     since: i64,
@@ -78,10 +80,10 @@ struct Clock {
 }
 
 pub struct Machine {
-    /// The library, and the page on which it is told what to do: files without a name, which nobody has to remove.
+    /// The preload library. Like the shared control `page`, it is an anonymous in-memory file that needs no cleanup.
     library: fs::File,
     page: fs::File,
-    /// Where the node keeps its files, and what it says of those that are not synced.
+    /// The node's data directory. `unsynced` is the path of the undo journal for its unsynced changes.
     data: PathBuf,
     unsynced: PathBuf,
     ailments: Vec<Ailment>,
@@ -89,7 +91,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A healthy one, whose files will be in `data`.
+    /// Creates a machine without faults, whose data directory is `data`.
     pub fn new(data: &Path) -> io::Result<Self> {
         let file = |name| memfd_create(name, MemfdFlags::CLOEXEC).map(fs::File::from);
         let (library, page) = (file("ferret-preload")?, file("ferret-page")?);
@@ -103,7 +105,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// What the node's process is to find in its environment.
+    /// Returns the environment variables that load and configure the library in the node's process.
     pub fn variables(&self) -> Vec<(&'static str, String)> {
         let own = |file: &fs::File| format!("/proc/{}/fd/{}", process::id(), file.as_raw_fd());
         let others = env::var("LD_PRELOAD").unwrap_or_default();
@@ -131,21 +133,22 @@ impl Machine {
         self.ailments.iter().any(Ailment::slows)
     }
 
-    /// How often such an ailment was felt so far.
+    /// Returns how many operations this kind of fault has affected so far.
     pub fn felt(&self, ailment: &Ailment) -> u64 {
         let (word, ..) = ailment.felt();
         let mut count = [0; 8];
-        // The page is there for as long as this is.
+        // The read is not expected to fail, because `self` keeps the page open.
         let read = self.page.read_exact_at(&mut count, word as u64 * 8);
         if read.is_ok() { u64::from_ne_bytes(count) } else { 0 }
     }
 
-    /// The power is gone, and with it what was not synced, or some of it. The node must not run. How many bytes.
+    /// Simulates a power loss by discarding a random part of the unsynced changes. Returns the number of bytes lost.
+    /// The node must not be running.
     pub fn lose_unsynced(&self, seed: u64) -> io::Result<u64> {
         platter::lose_unsynced(&self.unsynced, time(ClockId::Monotonic) as u64, seed)
     }
 
-    /// Flips so many bits in the node's files, or as many as there are bytes.
+    /// Flips `bits` random bits in the node's files. The number of flips is capped at the files' size in bytes.
     pub fn rot(&self, bits: u64, seed: u64) -> io::Result<u64> {
         platter::rot(&self.data, bits, seed)
     }
@@ -154,7 +157,7 @@ impl Machine {
         self.page.write_all_at(&value.to_ne_bytes(), word as u64 * 8)
     }
 
-    /// Writes down what the ailments come to, all together.
+    /// Writes the combined settings of all active faults to the shared page.
     fn order(&mut self) -> io::Result<()> {
         let (mut stall, mut fails, mut wake, mut slow) = (0, 0, Duration::ZERO, [Duration::ZERO; 2]);
         let (mut gain, mut stands, mut wall_ahead, mut wall_stands) = (0, false, 0, false);
@@ -175,7 +178,7 @@ impl Machine {
                 Ailment::Trouble(Trouble::ClockDrift { gain: more }) => gain += i64::from(*more),
                 Ailment::Trouble(Trouble::ClockFreeze { wall_only: true }) => wall_stands = true,
                 Ailment::Trouble(Trouble::ClockFreeze { wall_only: false }) => stands = true,
-                // They befall the files, once.
+                // These faults change files once, and need no setting in the page.
                 Ailment::Trouble(
                     Trouble::BitRot { .. }
                     | Trouble::Misdirect { .. }
@@ -191,14 +194,15 @@ impl Machine {
         self.write(Word::SlowMax, nanos(slow[1]))?;
         self.write(Word::Fails, fails as i64)?;
         self.write(Word::Wake, nanos(wake))?;
-        // The power may go at any time.
+        // Always journal writes, because a power loss can occur at any time.
         self.write(Word::Files, 1)?;
-        // A clock that stands has lost all that it could gain.
+        // A frozen clock is a drift of -100%. Other drifts are clamped just above that.
         let gain = if stands { -MILLION } else { gain.max(1 - MILLION) };
         self.turn_clocks(gain, wall_ahead, wall_stands)
     }
 
-    /// The monotonic clock never goes back: what it gained or lost so far, it keeps.
+    /// Writes new clock settings to the shared page. Keeps the drift accumulated so far, so that the monotonic clock
+    /// never goes backwards.
     fn turn_clocks(&mut self, gain: i64, wall_ahead: i64, wall_stands: bool) -> io::Result<()> {
         let (now, wall) = (time(ClockId::Monotonic), time(ClockId::Realtime));
         let clock = &mut self.clock;
@@ -230,7 +234,7 @@ fn time(clock: ClockId) -> i64 {
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // It may never have been written.
+        // The journal and its backups may not exist.
         let _ = fs::remove_file(&self.unsynced);
         let _ = fs::remove_dir_all(self.unsynced.with_extension(page::REMOVED));
     }

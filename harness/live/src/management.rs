@@ -146,7 +146,8 @@ fn grant_guest_access(definitions: &mut Value) {
     list(definitions, "permissions").extend(vhosts.into_iter().map(permission));
 }
 
-/// RabbitMQ may quote an entry that it rejects.
+/// Masks the passwords of the definitions `file` in an error message, because RabbitMQ may quote an entry that it
+/// rejects.
 fn mask_secrets(text: &str, file: &Value) -> String {
     let users = file["users"].as_array().into_iter().flatten();
     let secrets = users.flat_map(|user| SECRETS.map(|field| user[field].as_str())).flatten();

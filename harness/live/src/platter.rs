@@ -34,10 +34,11 @@ pub fn lose_unsynced(entries: &Path, now: u64, seed: u64) -> io::Result<u64> {
     Ok(lost)
 }
 
-/// Flips `bits` bits in files below `folder`, each in a byte of its own. How many: as many as there are bytes at most.
+/// Flips `bits` random bits in the files under `folder`. Returns the number of flips, which is capped at the files'
+/// size in bytes.
 ///
 /// # Errors
-/// A file that cannot be changed.
+/// Fails if a file cannot be changed.
 pub fn rot(folder: &Path, bits: u64, seed: u64) -> io::Result<u64> {
     let mut files = Vec::new();
     let mut folders = vec![folder.to_owned()];
@@ -60,7 +61,10 @@ pub fn rot(folder: &Path, bits: u64, seed: u64) -> io::Result<u64> {
             }
             None => true,
         });
-        let file = fs::File::options().read(true).write(true).open(&files[file.expect("it is less than all")])?;
+        let file = fs::File::options()
+            .read(true)
+            .write(true)
+            .open(&files[file.expect("the offset is below the total size")])?;
         let mut byte = [0];
         file.read_exact_at(&mut byte, place)?;
         file.write_all_at(&[byte[0] ^ 1 << dice.random_range(0..8)], place)?;
@@ -77,7 +81,7 @@ mod tests {
 
     use super::{journal::WRITTEN_BACK, rollback::SECTOR_BYTES, *};
 
-    /// An entry as the library in a node's process writes it.
+    /// Encodes a journal entry in the preload library's format.
     fn entry(fields: [u64; 6], path: &Path, old: &[u8]) -> Vec<u8> {
         let path = if fields[0] == 0 { path.as_os_str().as_bytes() } else { &[] };
         let lengths = [path.len() as u64, old.len() as u64];
@@ -85,7 +89,8 @@ mod tests {
         [&head, path, old].concat()
     }
 
-    /// A file of three pages, of which the first was synced; the second was written twice since then.
+    /// Creates a file of three pages and its journal. Only the first page was synced, and the second was written twice
+    /// afterwards.
     fn written(folder: &Path) -> (PathBuf, PathBuf) {
         let (file, entries) = (folder.join("log"), folder.join("n1.unsynced"));
         fs::write(&file, [[1; 4096], [3; 4096], [4; 4096]].concat()).expect("it is written");
@@ -97,7 +102,7 @@ mod tests {
             entry([0, number, 4096, 4096, 8192, 2], &file, &[2; 4096]),
             entry([0, number, 8192, 4096, 8192, 3], &file, &[]),
         ];
-        // The last one is cut off: its node was killed.
+        // The last entry is truncated, as if the node had been killed while writing it.
         let half = entry([0, number, 0, 1, 4096, 4], &file, &[9]);
         fs::write(&entries, [first, synced, others.concat(), half[..40].to_vec()].concat()).expect("it is written");
         (file, entries)

@@ -1,16 +1,16 @@
-//! What can be done to a broker outside a simulation, and what cannot.
+//! Determines which steps and thresholds a live run supports.
 
 use ferret_scenario::{Action, Happening, Metric, Reset, Scenario, Step, Target, Threshold, Trigger, Trouble, Weather};
 
 use super::{Broker, existing::Commands, machine};
 
-/// The steps that cannot be played on `broker`, with the scenario's own clients or with somebody's application.
+/// Returns the steps that cannot run on `broker`. `has_app` is true if an application replaces the built-in clients.
 pub fn impossible<'a>(scenario: &'a Scenario, broker: &Broker, has_app: bool) -> Vec<&'a Step> {
     let possible = |step: &&Step| {
         step.trigger.as_ref().is_none_or(|trigger| is_noticed(trigger, has_app))
             && match broker {
                 Broker::Warren(_) => possible_with_processes(&step.action, has_app),
-                // A node without its disk is a stranger under a known name, whom RabbitMQ does not let in.
+                // RabbitMQ does not let a wiped node rejoin the cluster under its old name.
                 Broker::RabbitMq(_) => {
                     possible_with_processes(&step.action, has_app) && !matches!(step.action, Action::Wipe { .. })
                 }
@@ -20,7 +20,7 @@ pub fn impossible<'a>(scenario: &'a Scenario, broker: &Broker, has_app: bool) ->
     scenario.steps.iter().filter(|step| !possible(step)).collect()
 }
 
-/// The limits of a scenario that only a look into the nodes can hold against what happened.
+/// Returns the thresholds that a live run cannot check, because they need the nodes' internal metrics.
 pub fn unmeasured(scenario: &Scenario) -> impl Iterator<Item = &Threshold> {
     scenario.expect.thresholds.iter().filter(|threshold| is_inside(threshold))
 }
@@ -29,13 +29,13 @@ pub(super) fn is_inside(threshold: &Threshold) -> bool {
     matches!(threshold.metric, Metric::DiskMax | Metric::MemoryMax | Metric::QueueDepthMax)
 }
 
-/// Names such a step, for whoever asked for it.
+/// Describes an unsupported step for a message to the user.
 pub fn refused(step: &Step) -> String {
-    let what = if step.trigger.is_some() { ", with what it waits for" } else { "" };
+    let what = if step.trigger.is_some() { ", with its trigger" } else { "" };
     format!("{}{what}", step.action.kind())
 }
 
-/// Whether it can be seen from outside that this has happened.
+/// Returns whether a live run can observe the trigger's condition.
 fn is_noticed(trigger: &Trigger, has_app: bool) -> bool {
     match trigger {
         Trigger::Happened(Happening::Down(_) | Happening::Restarted(_) | Happening::LeaderChanged(_)) => true,
@@ -57,7 +57,7 @@ fn possible_with_processes(action: &Action<Vec<Target>>, has_app: bool) -> bool 
         | Action::Flap { .. }
         | Action::RollingRestart { .. }
         | Action::Wipe { .. } => true,
-        // TCP hides the other kinds from those who use it.
+        // TCP hides packet duplication and reordering from applications.
         Action::Weather { weather, .. } => {
             matches!(weather, Weather::Latency(_) | Weather::Loss(_) | Weather::Bandwidth { .. })
         }
@@ -73,8 +73,10 @@ fn possible_with_processes(action: &Action<Vec<Target>>, has_app: bool) -> bool 
     }
 }
 
-/// Of a cluster that runs already, only the ways of clients are ours. The rest takes commands of the user's, and who
-/// leads a queue is not known.
+/// Returns whether `step` can run on an existing cluster.
+///
+/// Ferret controls only the client connections of such a cluster. Process faults need commands from the user, and queue
+/// leaders are unknown.
 fn possible_with(commands: &Commands, step: &Step, has_app: bool) -> bool {
     let mut names_all = true;
     let _ = step.action.map(|targets| {

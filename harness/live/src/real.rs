@@ -1,4 +1,4 @@
-//! Real time and real tasks, which no simulation may use.
+//! Wrappers for real time, tasks and file I/O. Simulated code must not use them.
 
 #![expect(clippy::disallowed_methods, reason = "real processes live in real time")]
 
@@ -24,14 +24,14 @@ pub async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
-/// Runs a task beside the caller's, on the same thread.
+/// Spawns a task on the current thread.
 pub fn spawn(task: impl Future<Output = ()> + 'static) -> AbortHandle {
-    // Tokio's machinery is compiled anew for each type of task.
+    // Boxing avoids compiling tokio's task code once for each future type.
     let task: Pin<Box<dyn Future<Output = ()>>> = Box::pin(task);
     tokio::task::spawn_local(task).abort_handle()
 }
 
-/// A file without a name, to see how fast a disk is.
+/// An unlinked file for measuring fsync latency.
 pub struct Scratch(Arc<File>);
 
 impl Scratch {
@@ -42,7 +42,7 @@ impl Scratch {
         Ok(Self(Arc::new(file)))
     }
 
-    /// Writes a few bytes, and waits until they are on the disk.
+    /// Writes a few bytes and fsyncs them.
     pub async fn write(&self) -> io::Result<()> {
         let file = Arc::clone(&self.0);
         let written = tokio::task::spawn_blocking(move || {

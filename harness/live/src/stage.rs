@@ -18,7 +18,7 @@ use super::{
     note, rabbitmq,
 };
 
-/// Plays `scenario` with its own clients.
+/// Runs `scenario` with the built-in clients and checks the history.
 pub async fn play(
     scenario: &Scenario,
     seed: u64,
@@ -45,11 +45,11 @@ pub async fn play(
     Ok(Live { record, history })
 }
 
-/// All phases; false if it was told to stop before the end.
+/// Runs all phases. Returns false if `stop` interrupted the run.
 async fn play_on(ground: &mut Ground, folder: &Path, stop: &AtomicBool) -> Result<bool, LiveError> {
     let (scenario, recorder) = (Rc::clone(&ground.scenario), Rc::clone(&ground.recorder));
     let floor = BuiltinClients::initial_state(&scenario, &recorder);
-    // Clients have no files; the folder only has to be somebody's.
+    // The platform requires a folder, although clients write no files.
     let folder = folder.join("clients");
     let platform =
         RealPlatform::new(NodeId(0), &folder).map_err(LiveError::io(format!("use the folder {}", folder.display())))?;

@@ -1,7 +1,7 @@
-//! When this machine itself stood still: its disk took long for a few bytes, or this process had to wait for its turn.
+//! Detects stalls of the host machine: a slow fsync, or a scheduling delay of this process.
 //!
-//! No fault of a scenario does that, and all nodes suffer from it. So whoever reads that a limit was crossed has to
-//! know.
+//! Such stalls are not injected faults, and they affect all nodes. A run that fails a threshold therefore reports the
+//! longest stall as a possible cause.
 
 use std::{cell::RefCell, path::Path, rc::Rc, time::Duration};
 
@@ -13,23 +13,23 @@ use super::{
     real::{Scratch, now, sleep, spawn},
 };
 
-/// How often the disk is tried.
+/// The time between disk probes.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// What is worth a word: limits are seldom lower.
+/// The shortest stall that is recorded. Thresholds are rarely lower.
 const LONG: Duration = Duration::from_millis(200);
 
-/// All of them: when each began, and how long it lasted.
+/// The start time and duration of each stall of the host.
 #[derive(Clone, Default)]
 pub struct Standstills(Rc<RefCell<Vec<(Nanos, Duration)>>>);
 
 impl Standstills {
-    /// Looks out for them from now on, on the disk that `folder` is on.
+    /// Starts a task that detects stalls by probing the disk that holds `folder`.
     pub fn watch(folder: &Path, recorder: &Rc<Recorder>) -> Result<Self, LiveError> {
         let scratch = Scratch::new(folder).map_err(LiveError::io(format!("write to {}", folder.display())))?;
         let (found, recorder) = (Self::default(), Rc::clone(recorder));
         let list = Rc::clone(&found.0);
         spawn(async move {
-            // A disk that takes nothing more has its say elsewhere.
+            // Stop at a write error. A full or broken disk is reported elsewhere.
             while let (at, began, Ok(())) = (recorder.now(), now(), scratch.write().await) {
                 sleep(INTERVAL).await;
                 let lasted = began.elapsed().saturating_sub(INTERVAL);
@@ -41,7 +41,8 @@ impl Standstills {
         Ok(found)
     }
 
-    /// Adds the longest one since `zero`, from which the run's times count, to why a limit was crossed.
+    /// If the run failed a threshold, adds the longest stall to its reasons. `zero` is the origin of the run's times,
+    /// and earlier stalls are ignored.
     pub fn explain(&self, record: &mut RunRecord, zero: Nanos) {
         let since = |at: Nanos| at.0.checked_sub(zero.0).map(|nanos| Duration::from_nanos(nanos).as_secs_f64());
         let found = self.0.borrow();
@@ -50,7 +51,7 @@ impl Standstills {
             && record.verdict == Verdict::Threshold
         {
             record.reasons.push(format!(
-                "this machine itself stood still for {:.1} s at {at:.1} s, which no fault asked for: run it again while \
+                "the host machine stalled for {:.1} s at {at:.1} s, which was not an injected fault: run it again while \
                  nothing else keeps its disk and processors busy",
                 lasted.as_secs_f64()
             ));
@@ -73,11 +74,11 @@ mod tests {
         let standstills = Standstills(Rc::new(RefCell::new(found.to_vec())));
         record.verdict = Verdict::Violated;
         standstills.explain(&mut record, seconds(2));
-        assert_eq!(record.reasons, [""; 0], "no message is lost by that");
+        assert_eq!(record.reasons, [""; 0], "a stall does not explain a violation");
         record.verdict = Verdict::Threshold;
         Standstills::default().explain(&mut record, seconds(2));
-        assert_eq!(record.reasons, [""; 0], "there was none");
+        assert_eq!(record.reasons, [""; 0], "there was no stall");
         standstills.explain(&mut record, seconds(2));
-        assert!(record.reasons[0].starts_with("this machine itself stood still for 1.6 s at 6.0 s"), "{record:?}");
+        assert!(record.reasons[0].starts_with("the host machine stalled for 1.6 s at 6.0 s"), "{record:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! Warren's nodes: processes of this program.
+//! Starts a live Warren cluster. Each node is a `ferret node` child process.
 
 use std::{
     collections::BTreeMap,
@@ -26,30 +26,32 @@ use super::{
     real::{sleep, spawn},
 };
 
-/// Gives a node the default delivery limit of `warren serve`. Older builds would refuse a flag.
+/// The environment variable that gives a node the default delivery limit of `warren serve`. It is not a flag, because
+/// older builds would reject an unknown flag.
 const DELIVERY_LIMIT: &str = "FERRET_NODE_DELIVERY_LIMIT";
 
-/// What a node's process is told.
+/// The configuration of a live Warren node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodePlan {
     pub node: NodeId,
-    /// Where it takes clients.
+    /// The address on which the node accepts AMQP clients.
     pub clients: String,
-    /// Where it awaits the other nodes.
+    /// The address on which the node accepts peer connections.
     pub cluster: String,
-    /// Where it reaches each node of the cluster.
+    /// The address at which this node reaches each node of the cluster.
     pub peers: BTreeMap<NodeId, String>,
     pub data: PathBuf,
-    /// A file of what the cluster is to have from the start.
+    /// A definitions file to import at startup.
     pub definitions: Option<PathBuf>,
-    /// How long its clients may keep a message; nodes of earlier builds know only the usual time.
+    /// How long a consumer may hold an unacked message. `None` selects the default, which is all that older builds
+    /// support.
     pub consumer_timeout: Option<Duration>,
-    /// Bytes that messages may take of its memory, if there is a limit.
+    /// The node's memory limit for messages, in bytes.
     pub memory: Option<u64>,
 }
 
 impl NodePlan {
-    /// The words behind `ferret`, which [`run_node`] understands.
+    /// Returns the `ferret` arguments that call [`run_node`] with this configuration.
     fn arguments(&self) -> Vec<String> {
         let peers = self.peers.iter().map(|(node, address)| format!("--peer={}={address}", node.0));
         let mut arguments = vec![
@@ -67,11 +69,11 @@ impl NodePlan {
     }
 }
 
-/// Runs a node in this process, until standard input ends: the process that has started it is gone then, or wants this
-/// one to go.
+/// Runs a node in this process until standard input closes, which means that the parent has exited or is stopping the
+/// node.
 ///
 /// # Errors
-/// In words: why the node could not start, or go on.
+/// Returns a message if the node fails to start or hits a fatal error.
 pub fn run_node(plan: NodePlan) -> Result<(), String> {
     process::log_to_stderr();
     let mut config = Config::new(plan.node, plan.clients, plan.peers);
@@ -88,14 +90,14 @@ pub fn run_node(plan: NodePlan) -> Result<(), String> {
         .spawn(|| {
             let mut word = [0];
             while let Ok(1..) = std::io::stdin().read(&mut word) {}
-            // As abrupt as a kill, which a node survives.
+            // Exit without a graceful shutdown. A node recovers from this as from SIGKILL.
             std::process::exit(0);
         })
         .map_err(|error| format!("cannot start: {error}"))?;
     process::run_as_program(config, &plan.data, (Vec::new(), None), process::stop_signal())
 }
 
-/// Starts the scenario's nodes, each with the program `program`, and goes on asking them who leads what.
+/// Starts the scenario's nodes with the executable `program`, and polls them for queue leaders in the background.
 pub(super) async fn start(
     program: &Path,
     folder: &Path,
@@ -104,7 +106,7 @@ pub(super) async fn start(
 ) -> Result<Cluster, LiveError> {
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let mut free = free_ports(2 * nodes.len()).await?.into_iter();
-    let mut port = || free.next().expect("two for each node");
+    let mut port = || free.next().expect("two ports were reserved for each node");
     let ports: BTreeMap<NodeId, [String; 2]> = nodes.iter().map(|node| (*node, [port(), port()])).collect();
     let mut cluster = Cluster::new(folder, wires.clone());
     for (&node, [clients, meeting]) in &ports {

@@ -1,8 +1,8 @@
-//! What nodes and clients say to each other goes through this process, which can hold it up, one direction at a time.
+//! A TCP proxy that carries all traffic of nodes and clients, and injects network faults in each direction separately.
 //!
-//! A direction that is cut passes nothing on, and tells nobody: as in a network that drops packets, streams stay open
-//! until somebody gives them up, and what was sent arrives after the heal. Bad weather makes a direction slow, by as
-//! much as TCP lets applications feel of it.
+//! A cut direction silently forwards nothing. As in a network that drops packets, connections stay open until one side
+//! closes them, and the data arrives after the heal. A link impairment is modelled as the delay that an application
+//! would see over TCP.
 
 use std::{
     cell::RefCell,
@@ -27,18 +27,18 @@ use warren_platform::NodeId;
 
 use super::real::{now, sleep, spawn};
 
-/// All clients: no node has this number.
+/// The id that stands for all clients. No node has this id.
 pub const CLIENTS: NodeId = NodeId(0);
 
 const BUFFER_BYTES: usize = 64 << 10;
-/// What a slow direction holds before its sender has to wait.
+/// The bytes that a delayed direction buffers before it applies backpressure to the sender.
 const UNDER_WAY_MAX: usize = 1 << 20;
-/// What a packet carries: each may be lost.
+/// The payload of one TCP segment. Packet loss is drawn for each segment.
 const PACKET_BYTES: usize = 1448;
-/// A lost packet is sent again after this time, the least that Linux waits, and everything behind it waits too.
+/// Linux's minimum retransmission timeout. A lost packet and all data after it are delayed by this time.
 const SENT_AGAIN: Duration = Duration::from_millis(200);
 
-/// A direction of the talk between two.
+/// One direction of a link, as `(sender, receiver)`.
 pub type Way = (NodeId, NodeId);
 
 #[derive(Clone, Default)]
@@ -47,20 +47,20 @@ pub struct Wires(Rc<State>);
 #[derive(Default)]
 struct State {
     direct: bool,
-    /// How many faults hold each direction up.
+    /// The number of active faults that cut each direction.
     cuts: RefCell<BTreeMap<Way, u32>>,
-    /// How often something had to wait there.
+    /// How often data was blocked or delayed in each direction.
     held: RefCell<BTreeMap<Way, u64>>,
-    /// What makes each direction slow, by the fault that it belongs to.
+    /// The active link impairments of each direction, each with the number of its fault.
     weather: RefCell<BTreeMap<Way, Vec<(u32, Weather)>>>,
-    /// Streams of each node that were reset so far: those that are open then end.
+    /// A reset counter for each node or client. Incrementing it closes that party's open connections.
     resets: RefCell<BTreeMap<NodeId, u64>>,
     open: RefCell<BTreeMap<NodeId, u64>>,
     changed: Notify,
 }
 
 impl Wires {
-    /// No wires at all: everybody reaches the others directly, and nothing can be cut.
+    /// Returns a disabled proxy: connections are direct, and no network fault can be injected.
     pub fn none() -> Self {
         Self(Rc::new(State { direct: true, ..State::default() }))
     }
@@ -69,12 +69,13 @@ impl Wires {
         !self.0.direct
     }
 
-    /// Opens a port from which `from` reaches `to`, who listens on `address`.
+    /// Opens a proxy port through which `from` reaches `to`, which listens on `address`. Returns the proxy's address.
     pub fn lay(&self, from: NodeId, to: NodeId, address: String) -> io::Result<String> {
         self.lay_for(from, (from, to), address)
     }
 
-    /// The same for one of many who go the same way. `party` is who of them: streams can be reset one by one.
+    /// Opens a proxy port to `address` for one of several clients that share a direction. `party` identifies the
+    /// client, so that its connections can be reset separately.
     pub fn lay_for(&self, party: NodeId, (from, to): Way, address: String) -> io::Result<String> {
         if self.0.direct {
             return Ok(address);
@@ -91,7 +92,7 @@ impl Wires {
                         let (wires, address) = (wires.clone(), address.clone());
                         spawn(async move { wires.carry((from, to), (party, to), near, &address).await });
                     }
-                    // Out of file descriptors, most likely: some may be free soon.
+                    // The process is probably out of file descriptors. Retry, because some may be released soon.
                     Err(_) => tokio::task::yield_now().await,
                 }
             }
@@ -118,7 +119,7 @@ impl Wires {
         self.0.changed.notify_waiters();
     }
 
-    /// Makes these directions slow, for the fault with this number.
+    /// Applies a link impairment to these directions. `fault` is the number by which it is later cleared.
     pub fn worsen(&self, ways: &[Way], fault: u32, weather: &Weather) {
         for way in ways {
             self.0.weather.borrow_mut().entry(*way).or_default().push((fault, weather.clone()));
@@ -133,7 +134,7 @@ impl Wires {
         }
     }
 
-    /// How much longer `bytes` take in this direction now.
+    /// Returns the delay that the direction's active impairments add to a chunk of `bytes` bytes.
     fn delay(&self, way: Way, bytes: usize, chance: &mut Pcg64) -> Duration {
         let weather = self.0.weather.borrow();
         let delay = weather.get(&way).into_iter().flatten().map(|(_, weather)| slowed(weather, bytes, chance)).sum();
@@ -143,14 +144,14 @@ impl Wires {
         delay
     }
 
-    /// Ends all streams from and to the node, or the client; how many there were.
+    /// Closes all connections of a node or client, and returns their number.
     pub fn reset(&self, node: NodeId) -> u64 {
         *self.0.resets.borrow_mut().entry(node).or_default() += 1;
         self.0.changed.notify_waiters();
         self.0.open.borrow().get(&node).copied().unwrap_or(0)
     }
 
-    /// How often something was held up on these ways so far.
+    /// Returns how often data was blocked or delayed in these directions so far.
     pub fn held(&self, ways: &[Way]) -> u64 {
         let held = self.0.held.borrow();
         ways.iter().filter_map(|way| held.get(way)).sum()
@@ -176,7 +177,7 @@ impl Wires {
         }
     }
 
-    /// Waits until the streams of one of the two are reset.
+    /// Waits until the connections of either party are reset.
     async fn reset_of(&self, (one, other): (NodeId, NodeId)) {
         let count = || {
             let resets = self.0.resets.borrow();
@@ -194,15 +195,15 @@ impl Wires {
 
     async fn carry(&self, way: Way, parties: (NodeId, NodeId), near: TcpStream, address: &str) {
         let back = (way.1, way.0);
-        // The first packet of a dial that is cut arrives when it is not any more.
+        // A TCP handshake needs both directions, so connect only when neither is cut.
         self.free(way).await;
         self.free(back).await;
         let Ok(far) = TcpStream::connect(address).await else { return };
-        // Small frames leave at once, as they do between nodes without us. It can only fail for streams that are gone.
+        // Disable Nagle's algorithm, as the nodes do. This fails only for a closed socket.
         let _ = (near.set_nodelay(true), far.set_nodelay(true));
         let _open = Open::new(&self.0, parties);
         let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-        // Who ends one direction ends both: nobody here speaks on after a goodbye.
+        // Close both directions when one ends. Neither nodes nor clients use half-closed connections.
         tokio::select! {
             () = self.pump(way, near_in, far_out) => {}
             () = self.pump(back, far_in, near_out) => {}
@@ -240,12 +241,12 @@ impl Wires {
                 return;
             }
         }
-        // Even the goodbye waits.
+        // A cut also delays the close of the connection.
         self.free(way).await;
     }
 }
 
-/// What was sent in a slow direction and has not arrived, in its order.
+/// The delayed chunks of one direction in sending order, each with its delivery time.
 #[derive(Default)]
 struct UnderWay {
     chunks: VecDeque<(Instant, Vec<u8>)>,
@@ -254,13 +255,14 @@ struct UnderWay {
 
 impl UnderWay {
     fn push(&mut self, delay: Duration, chunk: &[u8]) {
-        // Nothing overtakes anything in a stream.
+        // TCP preserves order, so a chunk is never due before the previous chunk.
         let due = (now() + delay).max(self.chunks.back().map_or_else(now, |(due, _)| *due));
         self.bytes += chunk.len();
         self.chunks.push_back((due, chunk.to_vec()));
     }
 
-    /// The next chunk, when it is due. Waits for ever if there is none; nothing is lost if nobody waits any more.
+    /// Waits until the next chunk is due, and returns it. Never completes if the queue is empty. This method is cancel
+    /// safe.
     async fn next(&mut self) -> Vec<u8> {
         let Some((due, _)) = self.chunks.front() else { return std::future::pending().await };
         sleep(due.saturating_duration_since(now())).await;
@@ -270,7 +272,7 @@ impl UnderWay {
     }
 }
 
-/// What an application feels of the weather below its stream.
+/// Returns the delay that a link impairment adds to `bytes` bytes of a TCP stream.
 fn slowed(weather: &Weather, bytes: usize, chance: &mut Pcg64) -> Duration {
     match weather {
         Weather::Latency(latency) => latency.draw(chance),
@@ -281,12 +283,12 @@ fn slowed(weather: &Weather, bytes: usize, chance: &mut Pcg64) -> Duration {
         Weather::Bandwidth { bytes_per_second, .. } => {
             Duration::from_secs_f64(bytes as f64 / (*bytes_per_second).max(1) as f64)
         }
-        // TCP hides both.
+        // TCP hides duplicated and reordered packets from the application.
         Weather::Duplicate(_) | Weather::Reorder { .. } => Duration::ZERO,
     }
 }
 
-/// Counts a stream for as long as it is open.
+/// A guard that counts a connection as open for both parties until it is dropped.
 struct Open<'a>(&'a State, (NodeId, NodeId));
 
 impl<'a> Open<'a> {

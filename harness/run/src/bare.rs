@@ -1,11 +1,11 @@
-//! What the engine alone takes for a run's machines and packets.
+//! Measures the simulation engine's overhead by replaying a run's packets without brokers or clients.
 
 use std::time::{Duration, Instant};
 
 use ferret_scenario::Scenario;
 use ferret_sim::{BareTraffic, SimError, TraceEvent};
 
-/// A replay of a run's packets without brokers and clients.
+/// The result of replaying a run's packets without brokers or clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bare {
     pub packets: u64,
@@ -13,10 +13,10 @@ pub struct Bare {
     pub wall: Duration,
 }
 
-/// Sends the packets of a recorded `trace` once more, between `machines` machines that do nothing else.
+/// Replays the packets of a recorded `trace` between `machines` otherwise idle machines, and measures the wall time.
 ///
 /// # Errors
-/// What the engine says if it fails.
+/// Returns the engine's error if the simulation fails.
 pub fn bare(scenario: &Scenario, trace: &[TraceEvent], machines: usize) -> Result<Bare, SimError> {
     let latency = &scenario.run.net.latency;
     let latency = latency.min..latency.max.max(latency.min + Duration::from_millis(1));

@@ -1,4 +1,4 @@
-//! Who plays beside the broker's nodes: clients and the operator, as machines of the world.
+//! Creates the machines other than broker nodes: the scenario's clients and the operator.
 
 use std::{
     cell::RefCell,
@@ -42,16 +42,17 @@ use super::{
 };
 use crate::faults::{Conducts, Operator};
 
-/// The drain's prefetch: it is in a hurry.
+/// The prefetch of the final drain. It is large so that queues empty quickly.
 const DRAIN_PREFETCH: u16 = 500;
-/// The client that declares, before the load, what others rely on.
+/// The name of the client that declares queues, exchanges and bindings before the load.
 const SETUP: &str = "setup";
-/// A broker has missed a client by then that went without a word, and given back what it held.
+/// Within this time, a broker detects a client that vanished without closing its connection, and requeues its messages.
 const CLIENT_MISSED: Duration = Duration::from_secs(20);
-/// A get without an answer for so long is unknown.
+/// The outcome of a `basic.get` is recorded as unknown after this time without a reply.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The names of clients and queues, in the order of their ids, as the history lists them.
+/// Returns a history with the scenario's names and rules but no events, and the clients' roles. Names are ordered by
+/// id.
 pub fn names(scenario: &Scenario) -> (History, Vec<ClientRole>) {
     let mut roles = Vec::new();
     let mut group = |name: &str, count: u32, role: &'static str| {
@@ -104,7 +105,7 @@ pub fn names(scenario: &Scenario) -> (History, Vec<ClientRole>) {
     (history, roles)
 }
 
-/// The sizes of what can be in each queue; of none, where no queue has a limit of bytes.
+/// Returns the minimum and maximum body size for each queue. Empty if no queue has a limit in bytes.
 fn bodies(scenario: &Scenario) -> Vec<[u64; 2]> {
     if scenario.queues.iter().all(|queue| queue.rules.bytes_max.is_none()) {
         return Vec::new();
@@ -122,7 +123,7 @@ fn bodies(scenario: &Scenario) -> Vec<[u64; 2]> {
     (0..scenario.queues.len()).map(of_queue).collect()
 }
 
-/// Of no queue, where none does anything by itself.
+/// Returns the rules of each queue. Empty if all queues have the default rules.
 fn rules(scenario: &Scenario) -> Vec<QueueRules> {
     let rules: Vec<QueueRules> = scenario.queues.iter().map(|queue| queue.rules.clone()).collect();
     if rules.iter().all(|rules| *rules == QueueRules::default()) { Vec::new() } else { rules }
@@ -137,7 +138,8 @@ pub fn add_operator(world: &World, scenario: &Scenario) -> (Operator, Option<Mac
     (operator, machine)
 }
 
-/// Adds the clients to their venue; gives the machines of each group by its name, and how to bid the publishers.
+/// Adds the scenario's clients to `host`. Returns each group's machines by group name, and the controls for publisher
+/// misbehaviour.
 pub fn add_clients<V: Venue>(
     venue: &V,
     scenario: &Rc<Scenario>,
@@ -185,7 +187,7 @@ pub fn add_clients<V: Venue>(
                 conduct: Rc::clone(&conduct),
             };
             if group.bcc {
-                // A binding might take another key as well.
+                // Clear the routing key only if there are no bindings, because a binding could match the empty key.
                 let has_bindings =
                     group.exchange.is_some() || scenario.queues[group.queue].rules.letter_exchange.is_some();
                 plan.copy_blindly(!has_bindings);
@@ -284,7 +286,7 @@ struct Cast<'a, V> {
     floor: &'a Rc<Floor>,
     view: &'a Rc<RefCell<ClusterView>>,
     client_next: u32,
-    /// Their names.
+    /// The names of the scenario's queues.
     queues: Vec<String>,
     machines: BTreeMap<String, Vec<MachineId>>,
 }
@@ -315,7 +317,7 @@ impl<V: Venue> Cast<'_, V> {
         }
     }
 
-    /// Whether the queue gives messages up to another one, which must be there by then.
+    /// Returns whether the queue dead-letters to another queue, which must then be declared first.
     fn sends_letters(&self, queue: usize) -> bool {
         self.scenario.queues[queue].rules.letter_queues().next().is_some()
     }
@@ -323,7 +325,7 @@ impl<V: Venue> Cast<'_, V> {
     fn add_subscribers(&mut self) {
         for group in &self.scenario.subscribers {
             for member in 0..group.count {
-                // The first queue only lends its name to theirs.
+                // Subscribers use queue 0 only to derive names for their temporary queues.
                 let mut role = self.role(0, group.node, member, true, 0);
                 (role.setup.declare, role.setup.tells_attached) = (false, true);
                 let plan = SubscriberPlan {
@@ -339,7 +341,8 @@ impl<V: Venue> Cast<'_, V> {
         }
     }
 
-    /// Those who change queues and bindings, and the one who makes them at the start.
+    /// Adds the admin clients, which change queues and bindings, and the setup client, which declares them at the
+    /// start.
     fn add_admins(&mut self) {
         let scenario = self.scenario.clone();
         let names = Rc::new(Names {
@@ -416,7 +419,7 @@ impl<V: Venue> Cast<'_, V> {
     }
 }
 
-/// The cluster's members, as far as known.
+/// Returns the cluster's current members, or the initial nodes if the membership is not known yet.
 fn members(view: &Rc<RefCell<ClusterView>>, scenario: &Scenario) -> Vec<NodeId> {
     view.borrow().cluster().unwrap_or_else(|| scenario.cluster.node_ids().collect())
 }

@@ -1,5 +1,7 @@
-//! Takes the events of a long run as they come: writes them to disk, measures and judges them, and keeps what is not
-//! settled. It works on a thread of its own, which the simulation only ever waits for.
+//! Processes the events of a long run incrementally: spools them to disk, measures and checks them, and keeps only
+//! those of unsettled messages.
+//!
+//! The sink runs on a separate thread. It can block the simulation, but cannot otherwise affect it.
 
 use std::{
     path::Path,
@@ -18,23 +20,23 @@ use super::{
     measure::{Figures, Meter},
 };
 
-/// So many events are handed over at once, after the first time.
+/// The maximum number of events that triggers a batch, after the first batch.
 const BATCH: usize = 1 << 16;
 
-/// So many batches may wait.
+/// The number of queued batches at which the simulation blocks.
 const WAITING_MAX: usize = 4;
 
-/// The simulation's end of the way to a clerk.
+/// The simulation's end of the channel to the [`EventSink`].
 #[derive(Clone)]
 pub(super) struct Handover {
-    /// So many events make the next batch.
+    /// The number of events at which the next batch is sent.
     due: usize,
-    /// `None` says that no more will come.
+    /// The channel for batches. `None` marks the end of the run.
     to: SyncSender<Option<History>>,
 }
 
 impl Handover {
-    /// The first batch comes when there are `hold` events.
+    /// Creates the channel. The first batch is sent when `hold` events have accumulated.
     pub(super) fn new(hold: usize) -> (Self, Receiver<Option<History>>) {
         let (to, from) = mpsc::sync_channel(WAITING_MAX);
         (Self { due: hold.max(1), to }, from)
@@ -44,14 +46,14 @@ impl Handover {
         events >= self.due
     }
 
-    /// `batch` has the next events, and what is known of the run by now.
+    /// Sends a batch, which holds the next events and the run's current metadata.
     pub(super) fn send(&mut self, batch: History) {
         self.due = self.due.min(BATCH);
-        // A clerk that has panicked takes no more; whoever joins it hears of that.
+        // The send fails only if the sink has panicked. Joining its thread reports the panic.
         ferret_sim::waiting(|| drop(self.to.send(Some(batch))));
     }
 
-    /// Ends the clerk's wait, also where a simulation is stuck and keeps its own end.
+    /// Stops the sink, even if a stuck simulation still holds a clone of this sender.
     pub(super) fn close(self) {
         let _ = self.to.send(None);
     }
@@ -64,7 +66,7 @@ pub(super) struct Clerk {
 }
 
 impl Clerk {
-    /// Takes all batches. `None` if there was none: the run is short.
+    /// Processes batches until the run ends. Returns `None` if the run was too short to send a batch.
     pub(super) fn serve(from: &Receiver<Option<History>>, scenario: &Scenario, spool: Option<&Path>) -> Option<Self> {
         let mut batches = from.iter().map_while(|batch| batch);
         let first = batches.next()?;
@@ -82,7 +84,8 @@ impl Clerk {
         Some(clerk)
     }
 
-    /// `last` is what the simulation has at its end. Gives what is left of all events, their figures, and themselves.
+    /// Processes the simulation's `last` batch. Returns the retained history, the run's metrics, and the spool with all
+    /// events.
     pub(super) fn finish(mut self, last: History) -> (History, Figures, Option<Spool>) {
         self.note(&last);
         let History { events, stored_at_end, samples, .. } = last;

@@ -1,9 +1,9 @@
-//! From a history to the rows that the report's page draws: what clients did, what replicas told, and which of the
-//! queue's numbers is which message.
+//! Converts a history into the rows of the HTML report: client operations, replica events, and each message's number in
+//! its queue.
 //!
-//! Brokers do not know the workload's names for messages, and clients do not know the queue's numbers. A delivery is
-//! the bridge: the node tells the number, the channel and the tag that it sent, the client the name and the tag that it
-//! received. The client's name for the channel and the node's are matched by what went over it.
+//! Brokers do not know the workload's message ids, and clients do not know the queue's message numbers. Deliveries link
+//! the two: the node records the number, channel and delivery tag, and the client records the id and the tag. A
+//! client's channel is matched to a node's channel by the tags and times of their deliveries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,10 +15,10 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use super::measure;
 
-/// Enough deliveries to tell one channel from another.
+/// The maximum number of deliveries compared when matching a client's channel to a node's channel.
 const COMPARED_MAX: usize = 64;
 
-/// All events of `history`, as rows.
+/// Converts all events of `history` into report rows.
 pub fn event_log(history: &History) -> EventLog {
     let mut reading = Reading {
         log: EventLog {
@@ -51,19 +51,19 @@ struct Reading {
     nodes: BTreeMap<NodeId, u32>,
     groups: BTreeMap<GroupId, u32>,
     published: BTreeMap<MessageId, u32>,
-    /// Receipts that are not settled yet, by tag.
+    /// The row of each unsettled delivery, by channel and delivery tag.
     held: BTreeMap<ChannelId, BTreeMap<u64, usize>>,
-    /// How often each node has started: its channels are numbered anew each time.
+    /// How often each node has started. Its channel numbers restart each time.
     starts: BTreeMap<NodeId, u32>,
-    /// The node's life that each channel belongs to.
+    /// The node of each channel, and that node's start count when the channel opened.
     lives: Vec<(NodeId, u32)>,
     sent: BTreeMap<BrokerChannel, Vec<Sent>>,
 }
 
-/// A channel as its node numbers it, in one life of the node.
+/// A channel as the broker identifies it: the node, its start count, and the channel number.
 type BrokerChannel = (NodeId, u32, u64);
 
-/// What a node sent to a client.
+/// A delivery as the sending node recorded it.
 struct Sent {
     at: Nanos,
     tag: u64,
@@ -230,7 +230,7 @@ fn gaps(reading: &Reading, forgotten: &Forgotten) -> Gaps {
     }
 }
 
-/// Adds to each numbering of messages how many of those up to it are forgotten.
+/// Stores in each `Enqueued` row how many messages up to its number were pruned from the history.
 fn count_forgotten(reading: &mut Reading, forgotten: &Forgotten) {
     for (group, numbers) in &forgotten.numbers {
         let Some(&group) = reading.groups.get(group) else { continue };
@@ -248,7 +248,8 @@ fn count_forgotten(reading: &mut Reading, forgotten: &Forgotten) {
     }
 }
 
-/// Finds the queue's number of each message that was received, and of those that left no choice.
+/// Assigns each delivered message its number in the queue, then infers the numbers of undelivered messages where they
+/// are unambiguous.
 fn number_messages(reading: &mut Reading) {
     let mut receipts: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
     for (row, receipt) in reading.log.receipts.iter().enumerate() {
@@ -280,15 +281,18 @@ fn number_messages(reading: &mut Reading) {
     fill_gaps(&mut reading.log);
 }
 
-/// How long what was sent took to be received, all in all; `None` if it cannot be the same channel.
+/// Returns the total time between sending and receiving these deliveries, or `None` if the two lists cannot be of the
+/// same channel.
 fn delay(log: &EventLog, received: &[usize], sent: &[Sent]) -> Option<u64> {
     let times: BTreeMap<u64, Nanos> = sent.iter().map(|sent| (sent.tag, sent.at)).collect();
     let compared = received.iter().take(COMPARED_MAX).map(|row| &log.receipts[*row]);
     compared.map(|receipt| receipt.at_ns.checked_sub(times.get(&receipt.tag)?.0)).sum()
 }
 
-/// A message that nobody received has the number between those of its publisher's neighbours, if just as many numbers
-/// are free there as messages are without: all of them, or all that were confirmed.
+/// Infers the queue numbers of undelivered messages from the neighbouring publishes on the same channel.
+///
+/// A gap is filled only if its count of unused numbers equals its count of unnumbered messages, or of the confirmed
+/// ones among them.
 fn fill_gaps(log: &mut EventLog) {
     let used: BTreeSet<(u32, u64)> = log.publishes.iter().map(|publish| (publish.queue, publish.number)).collect();
     let mut streams: BTreeMap<(u32, u32), Vec<usize>> = BTreeMap::new();
@@ -322,7 +326,7 @@ fn fill_gaps(log: &mut EventLog) {
     }
 }
 
-/// How many messages the queue has numbered.
+/// Returns the highest message number that the queue has assigned.
 fn numbered(log: &EventLog, queue: u32) -> u64 {
     let Some(name) = log.queues.get(queue as usize) else { return 0 };
     let group = log.groups.iter().skip(1).position(|group| group == name).map(|position| rows(position + 1));

@@ -29,7 +29,8 @@ pub(super) fn apply_severities(scenario: &Scenario, has_application: bool, found
     }
 }
 
-/// The findings that occurred, as violations, and the results of all that the scenario sets to `fail`.
+/// Returns the findings about built-in clients: each one that is violated, and each one whose severity the scenario
+/// sets to `fail`.
 pub(super) fn of_builtin_clients(
     scenario: &Scenario,
     history: &History,
@@ -104,7 +105,7 @@ fn discarded(result: InvariantResult, scenario: &Scenario, history: &History, di
     violated_by(result, lost, &sentences)
 }
 
-/// Returns `result` unchanged if there are no `sentences`.
+/// Makes `result` a violation that `sentences` explain. Returns it unchanged if there are no sentences.
 fn violated_by(result: InvariantResult, lost: String, sentences: &[String]) -> InvariantResult {
     const SHOWN: usize = 3;
     let explanation = match sentences.len() {

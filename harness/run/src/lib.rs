@@ -1,4 +1,5 @@
-//! One scenario with one seed: build the world, load it, break it, drain it, judge it.
+//! Runs one scenario with one seed: builds the world, applies load and faults, drains the queues and checks the
+//! history.
 
 mod addresses;
 mod bare;
@@ -56,51 +57,53 @@ use self::{
 };
 use crate::progress::{Phase, Progress};
 
-/// The real time that one tick may take. They take microseconds, and seconds where hundreds of megabytes move at once.
+/// The wall-clock timeout for one tick. A tick normally takes microseconds, but takes seconds if it moves hundreds of
+/// megabytes.
 const TICK_PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the command line may change of a scenario.
+/// Command-line options for a run, including overrides of the scenario.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunOptions {
-    /// Plants this bug, whatever the scenario says.
+    /// Overrides the scenario's planted bug.
     pub sabotage: Option<Sabotage>,
-    /// Runs with this client library, whatever the scenario says.
+    /// Overrides the scenario's client library.
     pub client: Option<ClientKind>,
-    /// Keeps every event of the trace, for comparing two runs; unless there are more than `hold`.
+    /// Keeps every trace event, for comparing two runs. The trace is discarded if the run exceeds `hold` events.
     pub record_trace: bool,
-    /// Ends the run so long after its load began, unjudged but for what is violated by then.
+    /// Stops the run this long after the load starts. Only violations found by then are reported.
     pub until: Option<Duration>,
-    /// Keeps what brokers say through `tracing`.
+    /// Captures the brokers' `tracing` output.
     pub log: bool,
-    /// Keeps every packet that goes over the wire.
+    /// Captures every network packet.
     pub packets: bool,
-    /// From so many events on, the run is judged as it goes and forgets what is settled. `None`: it holds them all.
+    /// The event count at which the run starts to check incrementally and to discard settled events. `None` keeps all
+    /// events in memory.
     pub hold: Option<usize>,
-    /// A run that forgets events writes them all to a file without a name in this folder.
+    /// If the run discards events from memory, it writes the full history to an unnamed temporary file in this folder.
     pub spool: Option<&'static Path>,
 }
 
-/// What a run leaves.
+/// The results of a simulated run.
 pub struct RunOutput {
     pub record: RunRecord,
-    /// Empty unless asked for.
+    /// The trace events. Empty unless [`RunOptions::record_trace`] is set.
     pub trace: Vec<TraceEvent>,
-    /// Empty unless asked for.
+    /// The captured packets. Empty unless [`RunOptions::packets`] is set.
     pub packets: Vec<Packet>,
-    /// The names of the machines that trace and packets speak of, by number.
+    /// Machine names, indexed by the machine ids in `trace` and `packets`.
     pub machines: Vec<String>,
     pub history: History,
-    /// All events, if asked for and `history` lacks some.
+    /// The full history on disk. Present if [`RunOptions::spool`] is set and events were discarded from `history`.
     pub spool: Option<Spool>,
-    /// What brokers said; empty unless asked for.
+    /// The brokers' log lines. Empty unless [`RunOptions::log`] is set.
     pub log: Vec<LogLine>,
-    /// The processor time of the threads that the run made, if the system tells.
+    /// The CPU time of the run's threads, if the operating system reports it.
     pub cpu: Option<Duration>,
 }
 
-/// Runs `scenario` with `seed`, on a thread of its own, until it is done or `stop` is set.
+/// Runs `scenario` with `seed` on a dedicated thread, until it finishes or `stop` is set.
 pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBool, progress: &Progress) -> RunOutput {
-    #[expect(clippy::disallowed_methods, reason = "wall time is for the reader; the simulation never sees it")]
+    #[expect(clippy::disallowed_methods, reason = "wall time is only reported; it does not affect the simulation")]
     let began = Instant::now();
     let mut scenario = scenario.clone();
     scenario.sabotage = options.sabotage.or(scenario.sabotage);
@@ -130,7 +133,8 @@ pub fn run(scenario: &Scenario, seed: u64, options: &RunOptions, stop: &AtomicBo
     output
 }
 
-/// Plays while a clerk waits for the events. Also the clerk, if it got any, and its processor time.
+/// Calls `execute` while an event sink consumes batches of events on another thread. Returns the result, the sink if it
+/// received any events, and the sink's CPU time.
 fn with_clerk<T>(
     scenario: &Scenario,
     hold: usize,
@@ -151,7 +155,8 @@ fn with_clerk<T>(
     })
 }
 
-/// Plays on a thread that can be left behind. So it borrows nothing: `stop` and `progress` are passed on.
+/// Runs the simulation on a thread that is abandoned if a tick times out. That thread cannot borrow from the caller, so
+/// `stop` and `progress` are relayed through shared copies.
 fn play_watched(
     scenario: Scenario,
     seed: u64,
@@ -184,7 +189,7 @@ fn play_watched(
     played
 }
 
-/// The record of a history from elsewhere, judged as a run of `scenario` is.
+/// Checks an externally supplied history as a run of `scenario`, and returns the run record.
 pub fn judged(
     scenario: &Scenario,
     seed: u64,
@@ -196,7 +201,8 @@ pub fn judged(
     judge(scenario, seed, options, Played { history, faults, roles, ..Played::default() }).record
 }
 
-/// The record of a run on real processes, which only its clients have seen. `stopped`: before its end.
+/// Checks the history of a live run, which has no events from inside the nodes. `stopped` is true if the run was
+/// interrupted.
 pub fn judged_from_outside(
     scenario: &Scenario,
     seed: u64,
@@ -210,8 +216,10 @@ pub fn judged_from_outside(
     (output.record, output.history)
 }
 
-/// The record of an application's run. The invariants in `owed` are checked here, and `found` has the caller's results.
-/// A violated finding among them may become a warning. An undecided result makes the run undecided.
+/// Checks an application's run and returns its record and history.
+///
+/// This function checks `invariants`, and adds the caller's own results from `found`. A violation in `found` may become
+/// a warning. An undecided result in `found` makes the run undecided.
 pub fn judged_application(
     scenario: &Scenario,
     seed: u64,
@@ -231,7 +239,7 @@ pub fn judged_application(
     (output.record, output.history)
 }
 
-/// What the history of such a run begins with: the names of clients, queues and nodes.
+/// Returns a history with no events and with the names of the scenario's clients, queues and nodes.
 pub fn names(scenario: &Scenario) -> History {
     cast::names(scenario).0
 }
@@ -252,7 +260,7 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
     record.virtual_seconds = history.events.last().map_or(0.0, |last| last.at.seconds());
     record.messages = std::mem::take(&mut figures.messages);
     record.latency = std::mem::take(&mut figures.latency);
-    // Nodes that ran already are not looked into.
+    // Resource usage is not sampled on an existing cluster.
     let measured = !played.from_outside || !history.samples.disks.is_empty();
     record.growth = measured.then(|| std::mem::take(&mut figures.growth));
     record.timeline = std::mem::take(&mut figures.timeline);
@@ -267,7 +275,7 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
         record.invariants.extend(findings::of_builtin_clients(scenario, &history, &figures.discards, published));
     }
     for result in &mut record.invariants {
-        // What only a look into the nodes shows is not there to be checked from outside.
+        // A live run cannot observe node internals, so an invariant with nothing to check is not required.
         let blind = played.from_outside && result.verdict == InvariantVerdict::Vacuous;
         result.required = verdict::required(&scenario.expect, &result.name) && !blind;
     }
@@ -277,7 +285,7 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
     record.thresholds = verdict::thresholds(&scenario.expect, &record, &figures);
     record.thresholds.extend(verdict::standstill(scenario, has_application.then_some(&record.timeline.standstills)));
     record.sometimes = verdict::sometimes(&figures, &scenario.expect.sometimes);
-    // From outside, much of it goes unseen: that it was not noticed does not say that it never happened.
+    // A live run cannot observe many of these conditions, so a count of zero does not show that one never occurred.
     record.sometimes.retain(|result| result.count > 0 || result.required || !played.from_outside);
     (record.verdict, record.reasons) =
         verdict::verdict(&scenario.expect, &record.invariants, &record.faults, &record.thresholds);
@@ -305,8 +313,8 @@ fn judge_with(scenario: &Scenario, seed: u64, options: &RunOptions, played: Play
     RunOutput { record, trace, packets, machines, history, spool: None, log, cpu: None }
 }
 
-/// Whose fault it is that a simulation could not go on: a broker's that fails an assertion of its own, which breaks a
-/// promise of it, or the harness's.
+/// Classifies a simulation failure. A broker panic is returned as an invariant violation. Any other failure is returned
+/// as an error of the harness.
 fn blame(
     scenario: &Scenario,
     history: &History,
@@ -326,12 +334,12 @@ fn blame(
             let witness = vec![WitnessEvent { at_ns, who: machine, what, kind: WitnessKind::NodeDown }];
             let result = InvariantResult {
                 name: PANIC.to_owned(),
-                promise: "no broker fails an assertion of its own".to_owned(),
+                promise: "no broker panics".to_owned(),
                 verdict: InvariantVerdict::Violated,
                 required: true,
                 checked: scenario.cluster.nodes + scenario.cluster.spares,
                 unit: "brokers".to_owned(),
-                lost: Some("a broker failed an assertion of its own and ended".to_owned()),
+                lost: Some("a broker panicked and exited".to_owned()),
                 explanation: Some(error.to_string()),
                 witness,
             };
@@ -341,15 +349,15 @@ fn blame(
     }
 }
 
-/// The record of some run, for tests of what is said about runs.
+/// Returns a minimal run record for tests of reports and messages.
 #[doc(hidden)]
 pub fn some_record() -> RunRecord {
     let text = "version = 1\nname = \"s\"\nrun = { duration = \"1s\" }\ncluster = { nodes = 1 }\n\
                 queues = [{ name = \"q\" }]\npublishers = [{ name = \"p\", queue = \"q\", rate = 1 }]";
-    blank_record(&Scenario::parse("s.toml", text).expect("it is valid"), 1, &RunOptions::default())
+    blank_record(&Scenario::parse("s.toml", text).expect("the scenario is valid"), 1, &RunOptions::default())
 }
 
-/// The record of a run of which nothing is known yet.
+/// Returns a run record with the scenario's metadata and no results.
 pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> RunRecord {
     RunRecord {
         version: RECORD_VERSION,
@@ -383,7 +391,7 @@ pub fn blank_record(scenario: &Scenario, seed: u64, options: &RunOptions) -> Run
     }
 }
 
-/// The command that runs the same again, with the planted bug and the client that the command line asked for.
+/// Returns the command that reproduces the run, including command-line overrides of the planted bug and the client.
 pub fn replay_line(scenario: &Scenario, seed: u64, sabotage: Option<Sabotage>, client: Option<ClientKind>) -> String {
     let swarm = if scenario.swarm.is_some() { " --swarm" } else { "" };
     let program = if scenario.from.is_some() { "ferret-upgrades" } else { "ferret" };
@@ -420,11 +428,11 @@ publishers = [{ name = "pub", queue = "orders", rate = 1 }]
         let record = judge(&scenario, 7, &RunOptions::default(), played).record;
         assert_eq!(record.verdict, Verdict::Violated);
         assert!(record.panicked());
-        let [reason] = &record.reasons[..] else { panic!("what was not reached is no reason: {:?}", record.reasons) };
+        let [reason] = &record.reasons[..] else { panic!("the panic must be the only reason: {:?}", record.reasons) };
         for part in ["panic is violated", "n2", "replication", "index out of bounds"] {
             assert!(reason.contains(part), "{reason}");
         }
-        // A client, or the simulation itself, is the harness's.
+        // A panic in a client or in the simulator is an internal error of the harness.
         for machine in [Some("pub-1".into()), None] {
             let failure = SimError::Panic { machine, task: "main", message: "index out of bounds".into() };
             let played = Played { failure: Some(failure), ..Played::default() };

@@ -1,4 +1,5 @@
-//! Broker nodes as machines of the world: today's Warren, and an older one that the scenario's cluster begins with.
+//! Adds broker nodes to the simulated world. They run the current Warren, or start with an older release in upgrade
+//! scenarios.
 
 use std::{collections::BTreeMap, rc::Rc, sync::OnceLock, time::Duration};
 
@@ -15,18 +16,18 @@ use warren_platform::NodeId;
 use super::venue::CLIENT_PORT;
 use crate::addresses::cluster_address;
 
-/// Small, so that even a short run begins new segments of the log and drops old ones, and that many runs at once do not
-/// fill the memory with them.
+/// The log segment size. It is small so that short runs roll over and delete segments, and parallel runs use little
+/// memory.
 const SEGMENT_BYTES: u64 = 1 << 20;
-/// Small, so that short queues are longer than what a consumer without a limit is given at once.
+/// The delivery window of a consumer without a prefetch limit. It is small so that short queues exceed it.
 const WINDOW: u32 = 16;
-/// The least, in KiB: nobody guesses passwords here.
+/// The memory cost of password hashing in KiB. The minimum is enough, because simulated passwords need no protection.
 const PASSWORD_MEMORY: u32 = 8;
 
-/// Those that the program brings along.
+/// The older Warren releases that are linked into this program.
 static RELEASES: OnceLock<Vec<Release>> = OnceLock::new();
 
-/// An older Warren, with which clusters can begin (`[cluster] from`).
+/// An older Warren release that a cluster can start with (`[cluster] from`).
 #[derive(Clone, Copy, Debug)]
 pub struct Release {
     pub name: &'static str,
@@ -34,43 +35,43 @@ pub struct Release {
     pub run: fn(SimPlatform, Rc<NodePlan>) -> LocalBoxFuture<'static, ()>,
 }
 
-/// What every node is told, whichever Warren it is.
+/// The configuration of a simulated node, for any Warren release.
 #[derive(Clone, Debug)]
 pub struct NodePlan {
     pub node: NodeId,
-    /// Where clients connect.
+    /// The address on which the node accepts AMQP clients.
     pub client_address: String,
-    /// Where nodes await each other.
+    /// The address on which each node accepts peer connections.
     pub peers: BTreeMap<NodeId, String>,
     pub founders: Vec<NodeId>,
-    /// Entries after which a log is cut behind a snapshot.
+    /// The number of log entries that triggers a snapshot and compaction.
     pub compact_after: u64,
-    /// The size of a log's files.
+    /// The size of a log segment.
     pub segment_bytes: u64,
-    /// Bytes that may wait for a queue.
+    /// The maximum size, in bytes, of the publishes that wait to enter a queue.
     pub backlog: usize,
-    /// Bytes that messages may take of its memory, if there is a limit. The first releases have none.
+    /// The node's memory limit for messages, in bytes. Early releases ignore it.
     pub memory: Option<u64>,
-    /// Bytes that a disk must have left, or publishers wait. The first releases do not see how full it is.
+    /// The free disk space, in bytes, below which publishers are blocked. Early releases ignore it.
     pub disk_min: u64,
-    /// Policies, as a file of definitions.
+    /// The scenario's policies, as definitions JSON.
     pub definitions: Option<String>,
-    /// How long a client may keep a message. The first releases have no such limit.
+    /// How long a consumer may hold an unacked message. Early releases ignore it.
     pub consumer_timeout: Duration,
-    /// Of a user whom the node makes when it starts, so that an upgrade begins to use what is new.
+    /// The password of a user that the node creates at startup, so that an upgrade exercises newer features.
     pub password: Option<String>,
 }
 
-/// Hands older releases in. To be called once, before anything is run; without it there are none.
+/// Registers the older releases that scenarios can start with. Call it once, before any run. By default there are none.
 pub fn bring_releases(releases: Vec<Release>) {
-    // A second call changes nothing: the first one's may be in use.
+    // Ignore a second call, because the releases from the first call may be in use.
     let _ = RELEASES.set(releases);
 }
 
-/// The release that the scenario's cluster begins with, if it names one.
+/// Returns the older release that the scenario's cluster starts with, if it names one.
 ///
 /// # Errors
-/// In words, if this program does not have it.
+/// Returns a message if this program does not include that release.
 pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
     let Some(name) = &scenario.from else { return Ok(None) };
     let releases = RELEASES.get().map_or(&[][..], Vec::as_slice);
@@ -79,8 +80,8 @@ pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
         let path = &scenario.path;
         match releases {
             [] => format!(
-                "{path}: its cluster begins with Warren {name}, and this program has today's only: `cargo run --release \
-                 -p ferret-upgrades --`, in the place of `ferret`, has older ones too"
+                "{path}: its cluster begins with Warren {name}, and this program includes only the current release: `cargo run --release \
+                 -p ferret-upgrades --`, used instead of `ferret`, includes older releases"
             ),
             [..] => {
                 let known: Vec<&str> = releases.iter().map(|release| release.name).collect();
@@ -90,10 +91,10 @@ pub fn release_of(scenario: &Scenario) -> Result<Option<Release>, String> {
     })
 }
 
-/// Adds the broker nodes to the world. Spares do not run; they are of today.
+/// Adds the broker nodes to the world. Spare nodes are initially stopped, and always run the current release.
 pub fn add_nodes(world: &World, scenario: &Scenario) -> BTreeMap<NodeId, MachineId> {
     let founders: Vec<NodeId> = scenario.cluster.node_ids().collect();
-    let older = release_of(scenario).expect("whoever runs a scenario has made sure of that");
+    let older = release_of(scenario).expect("the release is checked before the run");
     let boot = |node: NodeId| {
         let plan = Rc::new(plan(scenario, node, &founders));
         let older = older.filter(|_| founders.contains(&node));
@@ -118,8 +119,8 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
         BOUNDLESS => 0,
         size => size / 4,
     };
-    // What a node still writes after it has stopped its publishers is as much smaller as the disk is: by default, 256
-    // MiB must be left, files have 16, and 8 may wait for a queue.
+    // A node still writes after it has blocked its publishers, so scale those writes with the disk. The ratios match
+    // the defaults: 256 MiB of free space, 16 MiB segments, and an 8 MiB backlog for a queue.
     let (segment_bytes, backlog) = match disk_min {
         0 => (SEGMENT_BYTES, backlog),
         least => (SEGMENT_BYTES.min(least / 16), backlog.min(least / 32)),
@@ -140,17 +141,17 @@ fn plan(scenario: &Scenario, node: NodeId, founders: &[NodeId]) -> NodePlan {
     }
 }
 
-/// The definitions that today's node begins with.
+/// Returns the definitions that a node of the current release imports at startup.
 fn definitions_of(plan: &NodePlan) -> Option<Definitions> {
     let mut json: Json = match &plan.definitions {
-        Some(text) => serde_json::from_str(text).expect("it was written a moment ago"),
+        Some(text) => serde_json::from_str(text).expect("the plan holds valid JSON"),
         None => json!({}),
     };
     if let Some(password) = &plan.password {
         json["users"] = json!([{ "name": format!("operator-{}", plan.node), "password": password }]);
     }
     let wanted = plan.definitions.is_some() || plan.password.is_some();
-    wanted.then(|| Definitions::read(json.to_string().as_bytes()).expect("the scenario's policies are sound"))
+    wanted.then(|| Definitions::read(json.to_string().as_bytes()).expect("the scenario's policies are valid"))
 }
 
 fn run_today(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, ()> {
@@ -165,7 +166,7 @@ fn run_today(platform: SimPlatform, plan: &NodePlan) -> LocalBoxFuture<'static, 
     config.clients.backlog_max = plan.backlog;
     if let Some(memory) = plan.memory {
         config.clients.contents_max = memory;
-        // Logs may take as much as four that are due for a snapshot. A small node has that in proportion.
+        // Logs can use four times the compaction threshold, so scale the threshold with the memory limit.
         config.compaction.bytes = config.compaction.bytes.min(memory / 8);
     }
     config.clients.window = WINDOW;
@@ -193,7 +194,7 @@ mod tests {
         let mut scenario = Scenario::parse("up.toml", text).expect("it is valid");
         assert!(release_of(&scenario).is_ok_and(|release| release.is_none()));
         scenario.from = Some("4a93df2".to_owned());
-        let why = release_of(&scenario).expect_err("no test brings any");
+        let why = release_of(&scenario).expect_err("no test registers a release");
         assert!(why.contains("4a93df2") && why.contains("ferret-upgrades"), "{why}");
     }
 }

@@ -1,18 +1,19 @@
-//! How far a run has come, for whoever watches it from another thread.
+//! The progress of a run, readable from other threads.
 
 use std::{
     sync::atomic::{AtomicU8, AtomicU64, Ordering},
     time::Duration,
 };
 
-/// Written by the simulation's thread, read by the terminal. It flows one way: a run never depends on it.
+/// A run's virtual time and phase. The simulation thread writes them and the progress display reads them. They never
+/// affect the run.
 #[derive(Debug, Default)]
 pub struct Progress {
     virtual_ns: AtomicU64,
     phase: AtomicU8,
 }
 
-/// Where a run is.
+/// The current phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// The cluster starts and elects its leaders.

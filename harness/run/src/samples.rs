@@ -1,6 +1,6 @@
-//! What disks and links did and how nodes grew, read from the world's counters every so often, for the report.
+//! Periodically samples disk activity, link traffic and node sizes from the world's counters, for the report.
 //!
-//! Reading counters changes nothing in the simulated world, nor in its trace.
+//! Reading the counters affects neither the simulation nor its trace.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use ferret_sim::{DiskCounters, LinkCounters, MachineId, World};
 use warren::storage::{PAGE_FILE_PREFIX, RESERVE_FILE};
 use warren_platform::NodeId;
 
-/// Half a second hides a short cut, ten milliseconds hold no more than a packet or two.
+/// The sampling interval. 500 ms would hide a short partition, and 10 ms would cover only a packet or two.
 const EVERY_NS: u64 = 50_000_000;
 
-/// Beyond so many rows, samples are joined: a long run has longer ones, with the sums and the peaks of its looks.
+/// Above this number of rows, samples are merged into longer intervals that keep their sums and peaks.
 const ROWS_MAX: usize = 200_000;
 
-/// Turns counters that only rise into what happened between two looks.
+/// Converts cumulative counters into the change during each sampling interval.
 pub struct Sampler {
-    /// Per node, in the order of their ids.
+    /// The machine of each node, ordered by node id.
     nodes: Vec<MachineId>,
     clients: Vec<MachineId>,
     due: u64,
     disks: Vec<DiskCounters>,
-    /// Bytes on each disk and in each memory when they were last noted.
+    /// Each node's disk and memory usage in bytes at its last recorded sample.
     before: Vec<(u64, u64)>,
     links: BTreeMap<(u32, u32), Counts>,
     samples: Samples,
@@ -106,7 +106,7 @@ impl Sampler {
         }
     }
 
-    /// What is on each node's disk now.
+    /// Returns the current size of the log and the page files on each node's disk.
     pub fn stored(&self, world: &World) -> Vec<Stored> {
         let stored = |&node: &MachineId| {
             let pages = world.disk(node).stored_bytes_in(PAGE_FILE_PREFIX);
@@ -134,7 +134,8 @@ impl Sampler {
         }
     }
 
-    /// Makes samples so many times as long, with one row for each disk and each link in each.
+    /// Multiplies the sampling interval by `factor`, and merges the rows so that each interval has one for each disk
+    /// and link.
     fn join(&mut self, times: u64) {
         let Samples { every_ns, disks, links } = &mut self.samples;
         *every_ns *= times;

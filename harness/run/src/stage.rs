@@ -28,46 +28,47 @@ use crate::{
     progress::Progress,
 };
 
-/// The operator among the groups of clients: no name that a scenario can give.
+/// The client group name of the operator's machine. It is not a valid name in a scenario, so it cannot collide.
 const OPERATOR: &str = "the operator";
-/// After the drain, replicas get this long to converge.
+/// The maximum time to wait for replicas to converge after the drain.
 const CONVERGE_LIMIT: Duration = Duration::from_secs(10);
 
-/// After that, the run goes on for this part of the liveness bound.
+/// After the replicas converge, the run continues for the liveness bound divided by this value.
 const REST_PART: u32 = 4;
 
-/// A run before it is judged.
+/// The raw results of a run, before the invariants are checked.
 #[derive(Default)]
 pub struct Played {
     pub history: History,
     pub roles: Vec<ClientRole>,
     pub faults: Vec<FaultRecord>,
-    /// Empty without chaos.
+    /// The counts for each chaos point. Empty if chaos is disabled.
     pub chaos: Vec<ChaosRecord>,
     pub trace_hash: u64,
     pub trace_events: u64,
     pub trace: Vec<TraceEvent>,
-    /// Empty unless asked for.
+    /// The captured packets. Empty unless packet capture is enabled.
     pub packets: Vec<Packet>,
-    /// The names of the machines that trace and packets speak of, by number.
+    /// Machine names, indexed by the machine ids in `trace` and `packets`.
     pub machines: Vec<String>,
-    /// What brokers said, if somebody listened.
+    /// The brokers' log lines. Empty unless log capture is enabled.
     pub log: Vec<LogLine>,
-    /// In the simulation's own time. All other times here count from there, but for those of the log.
+    /// The start of the load phase, in simulation time. All other times in this struct, except those in `log`, are
+    /// relative to it.
     pub load_began: Nanos,
-    /// What to check, if that is not everything.
+    /// The invariants to check. `None` selects all that apply.
     pub owed: Option<&'static [Invariant]>,
-    /// What was found by other means, to be judged with the rest.
+    /// The results of checks made by the caller. They count towards the verdict.
     pub found: Vec<InvariantResult>,
-    /// Only its clients have seen it.
+    /// Whether this is a live run, whose history has no events from inside the nodes.
     pub from_outside: bool,
-    /// It was told to stop before its end.
+    /// Whether the run was interrupted.
     pub stopped: bool,
-    /// The simulation failed: a panic in a task, by name. Everything up to then is here.
+    /// The error that aborted the simulation, such as a task panic. The other fields cover the run up to that error.
     pub failure: Option<SimError>,
 }
 
-/// Plays `scenario` on this thread, which must be one of [`ferret_sim::run_isolated`].
+/// Simulates `scenario` on the current thread, which [`crate::sim::run_isolated`] must have created.
 pub(super) fn play(
     scenario: &Scenario,
     seed: u64,
@@ -95,13 +96,13 @@ struct Stage<'a> {
     view: Rc<RefCell<ClusterView>>,
     applied: Rc<RefCell<Applied>>,
     nemesis: Nemesis,
-    /// For nodes whose process ended by itself: which of its starts that was.
+    /// Each node's start count at its last exit, so that each exit is reported only once.
     exited: BTreeMap<NodeId, u64>,
-    /// Nodes that cannot count time as they should.
+    /// Nodes whose timers currently fire late because of a fault.
     slowed: BTreeSet<NodeId>,
     roles: Vec<ClientRole>,
     sampler: Sampler,
-    /// Where the events go if they get too many.
+    /// Sends batches of events to the event sink when the history grows too large.
     handover: Option<Handover>,
 }
 
@@ -142,7 +143,7 @@ impl<'a> Stage<'a> {
         let nodes = nodes::add_nodes(&world, &scenario);
         let (mut clients, conducts) = cast::add_clients(&world, &scenario, &floor, &view);
         let (operator, its_machine) = cast::add_operator(&world, &scenario);
-        // A black hole swallows the operator's packets as it does those of clients.
+        // Register the operator as a client, so that a black hole drops its packets too.
         clients.entry(OPERATOR.to_owned()).or_default().extend(its_machine);
         for node in scenario.cluster.node_ids() {
             recorder.record(EventKind::NodeUp { node });
@@ -170,7 +171,7 @@ impl<'a> Stage<'a> {
         }
     }
 
-    /// Whether every replica of every group on a running node has applied equally far.
+    /// Returns whether, in every Raft group, all cluster members have the same applied index.
     fn converged(&self) -> bool {
         let applied = self.applied.borrow();
         let members = self.view.borrow().cluster().unwrap_or_default();
@@ -185,7 +186,7 @@ impl<'a> Stage<'a> {
         by_group.values().all(|(_, count)| *count == members.len())
     }
 
-    /// One tick, the nemesis, and whoever died by itself.
+    /// Advances the simulation by one tick, and reports exited nodes to the nemesis.
     fn step(&mut self) -> Result<(), SimError> {
         self.note_slowed();
         let stepped = self.world.step();
@@ -263,7 +264,7 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// Counts a fault's times from the beginning of the load.
+/// Makes a fault's start and end times relative to `zero`, the start of the load phase.
 pub fn count_from(fault: &mut FaultRecord, zero: Nanos) {
     for time in [&mut fault.began_ns, &mut fault.ended_ns].into_iter().flatten() {
         *time = time.saturating_sub(zero.0);

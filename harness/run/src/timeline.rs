@@ -1,4 +1,4 @@
-//! From a history to the picture's lanes: leaders, down times, connections, intensity.
+//! Builds the lanes of the report's timeline from a history: leaders, node downtime, connections and operation rates.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use ferret_history::{ChannelId, ClientId, Event, EventKind, History, MessageId, 
 use ferret_reports::{ClientLane, ConnectionSpan, DownSpan, LeaderSpan, OperationBucket, Timeline};
 use warren_platform::{GroupId, NodeId, Observation};
 
-/// A client's name for people, and what it does.
+/// A client's display name and role.
 pub struct ClientRole {
     pub name: String,
     /// "publisher", "consumer", "getter", "locker", "subscriber", "seeder" or "drain".
@@ -17,14 +17,14 @@ pub(super) struct Lanes {
     bucket_ns: u64,
     timeline: Timeline,
     groups: BTreeMap<GroupId, String>,
-    /// Open leader spans, by index.
+    /// The index in `timeline.leaders` of each leadership that has not ended.
     leading: BTreeMap<(GroupId, NodeId), usize>,
     down: BTreeMap<NodeId, usize>,
     channels: BTreeMap<ChannelId, (ClientId, usize)>,
 }
 
 impl Lanes {
-    /// `bucket_ns` is that of the latency chart.
+    /// Creates empty lanes. `bucket_ns` is the bucket length of the latency chart.
     pub(super) fn new(history: &History, roles: &[ClientRole], bucket_ns: u64) -> Self {
         let lane = |role: &ClientRole| ClientLane {
             name: role.name.clone(),

@@ -1,4 +1,4 @@
-//! Exchanges and bindings as a scenario has them: what clients ask a broker for, and what checkers are to know.
+//! Translates a scenario's exchanges and bindings into client requests, and into routing information for the checkers.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use ferret_scenario::{Admins, Binding, Exchange, ExchangeKind, Publishers, Reque
 use ferret_workload::admin::{BindingSetup, ExchangeSetup, Leads};
 use warren::routing::ALTERNATE_EXCHANGE;
 
-/// How publishers publish, where there is more to it than the name of a queue.
+/// Returns the routing, TTL and delay of each publisher. Omits publishers that just address a queue by name.
 pub(super) fn publishing(scenario: &Scenario) -> Vec<Publishing> {
     let (mut publishing, mut first) = (Vec::new(), 0);
     for Publishers { count, queue, exchange, routing, expires, delay, .. } in &scenario.publishers {
@@ -30,7 +30,8 @@ pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What makes all queues, exchanges and bindings as they are at the start, or only what has to do with one queue.
+/// Returns the changes that create the initial queues, exchanges and bindings. `only` restricts the queues and bindings
+/// to one queue.
 pub(super) fn beginning(scenario: &Scenario, only: Option<usize>) -> Vec<Change> {
     let of = |queue: &usize| only.is_none_or(|only| only == *queue);
     let queues = (0..scenario.queues.len()).filter(of);
@@ -39,7 +40,7 @@ pub(super) fn beginning(scenario: &Scenario, only: Option<usize>) -> Vec<Change>
     changes
 }
 
-/// What makes an exchange with all its bindings, or `only` those of one queue.
+/// Returns the changes that declare an exchange and its bindings. `only` restricts the bindings to one queue.
 fn exchange_with_bindings(scenario: &Scenario, index: usize, only: Option<usize>) -> impl Iterator<Item = Change> {
     let (exchange, of_file) = (exchange_id(index), &scenario.exchanges[index]);
     let bound = of_file.numbered().filter(move |(binding, _)| only.is_none_or(|only| only == binding.queue));
@@ -47,7 +48,7 @@ fn exchange_with_bindings(scenario: &Scenario, index: usize, only: Option<usize>
     [Change::DeclareExchange { exchange, fanout: of_file.kind == ExchangeKind::Fanout }].into_iter().chain(binds)
 }
 
-/// What the broker is to know of an exchange and of its bindings.
+/// Returns the AMQP parameters for declaring an exchange and its bindings.
 pub(super) fn exchange_setup(scenario: &Scenario, exchange: &Exchange) -> ExchangeSetup {
     let Exchange { name, kind, delayed, internal, alternate, .. } = exchange;
     let mut arguments = FieldTable::default();
@@ -77,7 +78,7 @@ pub(super) fn exchange_setup(scenario: &Scenario, exchange: &Exchange) -> Exchan
     }
 }
 
-/// The headers that exchanges look at.
+/// Returns the message headers that affect routing, including `x-delay`.
 pub(super) fn headers(group: &Publishers) -> FieldTable {
     let mut headers = group.routing.table();
     if let Some(delay) = group.delay {
@@ -86,8 +87,8 @@ pub(super) fn headers(group: &Publishers) -> FieldTable {
     headers
 }
 
-/// What an admin's request is to the broker: to bind a queue is to make each of its bindings, and to declare an
-/// exchange is to make all that it had at the start.
+/// Expands an admin's request into topology changes. `Bind` creates each binding of the queue, and `DeclareExchange`
+/// also restores the exchange's initial bindings.
 pub(super) fn changes(scenario: &Scenario, group: &Admins, request: Request) -> Vec<Change> {
     let queue = queue_id(group.queue);
     let index = || group.exchange.expect("requests about bindings have an exchange");

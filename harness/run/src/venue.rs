@@ -1,24 +1,24 @@
-//! Where clients work: on machines of a simulated world, or in this process beside a real cluster.
+//! Abstracts where clients run: on simulated machines, or in this process against a real cluster.
 
 use std::rc::Rc;
 
 use ferret_sim::{LocalBoxFuture, MachineId, SimPlatform, World};
 use warren_platform::{NodeId, Platform};
 
-/// The port on which simulated nodes take clients.
+/// The port on which simulated nodes accept AMQP connections.
 pub(super) const CLIENT_PORT: u16 = 5672;
 
-/// A place for clients. Each is told of its platform when it starts.
+/// An environment that runs clients. It passes each client a platform at startup.
 pub trait Venue {
     type Platform: Platform;
 
     /// Adds a client, and starts it.
     fn add(&self, name: &str, boot: impl Fn(Self::Platform) -> LocalBoxFuture<'static, ()> + 'static) -> MachineId;
 
-    /// Where each node takes clients, `host:port`, as the client with this number knows it.
+    /// Returns a function that maps a node to the `host:port` that this client uses to connect to it.
     fn client_addresses(&self, client: u32) -> Rc<dyn Fn(NodeId) -> String>;
 
-    /// Pulls the cable of a client: its connections stay, and nothing passes over them any more.
+    /// Drops all further traffic of a client without closing its connections.
     fn unplug(client: &Self::Platform);
 }
 

@@ -1,4 +1,5 @@
-//! From judgements and figures to one verdict: what a run must show, and whether it did.
+//! Combines invariant results, fault effects and metrics into a run's verdict, according to the scenario's
+//! expectations.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -12,7 +13,7 @@ use ferret_scenario::{
 
 use super::measure::Figures;
 
-/// The verdict of one run, with its reasons. What must happen *sometimes* is judged over all seeds, not here.
+/// Returns the verdict of one run, with its reasons. `sometimes` conditions are judged across all seeds, not here.
 pub fn verdict(
     expect: &Expect,
     invariants: &[InvariantResult],
@@ -64,22 +65,22 @@ pub fn verdict(
         let (name, limit) = (&threshold.name, &threshold.limit);
         let told = match &threshold.measured {
             Some(measured) => format!("{name} is {measured}, not {limit}"),
-            None => format!("{name} was not measured, so nobody knows whether it is {limit}"),
+            None => format!("{name} was not measured, so it is unknown whether it is {limit}"),
         };
         find(Verdict::Threshold, told);
     }
     (worst, reasons)
 }
 
-/// The verdict of a run that was cut short: what is violated by then counts; what was not reached, missed or decided by
-/// then says nothing.
+/// Returns the verdict of an interrupted run. Only violations count: undecided or vacuous checks, ineffective faults
+/// and thresholds are ignored.
 pub fn of_a_part(expect: &Expect, invariants: &[InvariantResult]) -> (Verdict, Vec<String>) {
     let expect = Expect { effective_faults: 0, ..expect.clone() };
     let violated: Vec<InvariantResult> = violated(invariants).cloned().collect();
     verdict(&expect, &violated, &[], &[])
 }
 
-/// How often each "sometimes" was reached.
+/// Returns how often each `sometimes` condition occurred, and whether the scenario requires it.
 pub(super) fn sometimes(figures: &Figures, required: &BTreeSet<Sometimes>) -> Vec<SometimesResult> {
     let result = |what: &Sometimes| SometimesResult {
         name: what.name().into(),
@@ -89,7 +90,7 @@ pub(super) fn sometimes(figures: &Figures, required: &BTreeSet<Sometimes>) -> Ve
     Sometimes::ALL.iter().map(result).collect()
 }
 
-/// Each threshold of the scenario against what was measured.
+/// Compares each of the scenario's thresholds with the measured value.
 pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &Figures) -> Vec<ThresholdResult> {
     let unwatched = &figures.unwatched;
     let judge = |threshold: &ferret_scenario::Threshold| {
@@ -101,7 +102,7 @@ pub(super) fn thresholds(expect: &Expect, record: &RunRecord, figures: &Figures)
             }
             (Metric::UnavailableMax | Metric::RecoveryMax, _) if unwatched.is_some() => {
                 let queue = unwatched.as_deref().unwrap_or_default();
-                (Some(format!("unknown for queue {queue}, where nobody waits for an answer")), false)
+                (Some(format!("unknown for queue {queue}, where no client waits for a confirm or a get reply")), false)
             }
             (metric, limit) => {
                 let measured = measured(metric, record);
@@ -130,12 +131,13 @@ pub(super) fn standstill(scenario: &Scenario, standstills: Option<&[Standstill]>
     Some(ThresholdResult { name: STANDSTILL_MAX.to_owned(), limit: text, measured, held })
 }
 
-/// What a run measured, as limits are held against it.
+/// A measured value to compare with a threshold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Measured {
-    /// Nanoseconds, bytes or messages. What did not recover took longer than any limit.
+    /// The value in nanoseconds, bytes or messages. An outage without a recovery is `u64::MAX`, which exceeds every
+    /// limit.
     pub amount: u64,
-    /// With the queue or node that it was measured at, if it is that of one.
+    /// The formatted value, with the queue or node at which it was measured, if any.
     pub text: String,
 }
 
@@ -149,7 +151,7 @@ impl Measured {
     }
 }
 
-/// What a run measured of a metric that its record has; `None` if there was nothing to measure.
+/// Returns a metric's value from a run's record, or `None` if there was nothing to measure.
 pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
     let (latency, growth) = (&record.latency, record.growth.as_ref());
     let told = |amount: u64, text: String| Some(Measured { amount, text });
@@ -195,7 +197,7 @@ pub fn measured(metric: Metric, record: &RunRecord) -> Option<Measured> {
     }
 }
 
-/// A metric of time, in nanoseconds; `None` if there was nothing to measure.
+/// Returns the value of a time metric in nanoseconds, or `None` if there was nothing to measure.
 pub fn time(metric: Metric, latency: &Latency) -> Option<u64> {
     let quantile = |of: Option<Quantiles>, quantile: Quantile| {
         of.map(|of| match quantile {
@@ -214,7 +216,8 @@ pub fn time(metric: Metric, latency: &Latency) -> Option<u64> {
     }
 }
 
-/// The invariants to judge: all of them. Which are required is the scenario's to say.
+/// Returns whether the scenario requires this invariant, either to hold or to be violated. Other invariants are still
+/// checked.
 pub fn required(expect: &Expect, name: &str) -> bool {
     Invariant::from_name(name)
         .is_some_and(|invariant| expect.invariants.contains(&invariant) || expect.violated.contains(&invariant))

@@ -1,10 +1,11 @@
-//! What a step of the timeline does, and to whom.
+//! The actions that a timeline step can perform, and their targets.
 
 use std::time::Duration;
 
 use super::Spread;
 
-/// What a step does. `N` says to whom: [`super::Target`]s as in the file, or [`super::DrawnTarget`]s once drawn.
+/// The action of a timeline step. `N` is the target type: [`super::Target`]s as written in the file, or
+/// [`super::DrawnTarget`]s after the random choices are made.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action<N> {
     Partition(Partition<N>),
@@ -13,11 +14,11 @@ pub enum Action<N> {
         from: N,
         to: N,
     },
-    /// The process ends at once; its machine, and what it had not synced, live on.
+    /// Kills the process immediately. The machine keeps running, so unsynced writes survive.
     Kill {
         node: N,
     },
-    /// The machine goes dark; unsynced data is lost.
+    /// The machine loses power. Unsynced data is lost.
     PowerLoss {
         node: N,
     },
@@ -26,57 +27,57 @@ pub enum Action<N> {
         node: N,
         what: StallWhat,
     },
-    /// Each sync takes a time drawn from `sync`.
+    /// Adds a random delay from the range `sync` to each fsync.
     DiskSlow {
         node: N,
         sync: Spread<Duration>,
     },
     /// Established connections are reset.
     Reset(Reset<N>),
-    /// The process is held, as by SIGSTOP: no task of it is polled.
+    /// Suspends the process, like SIGSTOP. None of its tasks is polled.
     Pause {
         node: N,
     },
-    /// Ends every fault under way, and starts the nodes that are down.
+    /// Ends all active faults and starts the nodes that are down.
     Heal,
     /// Starts nodes that a kill or a power loss took down.
     Restart {
         node: N,
     },
-    /// The links from each `from` to each `to` do this to datagrams; the other direction is as before.
+    /// Impairs the links from each `from` node to each `to` node. The reverse direction is unaffected.
     Weather {
         from: N,
         to: N,
         weather: Weather,
     },
-    /// Nothing passes to or from these nodes, from nor to clients either, and nobody is told.
+    /// Silently drops all traffic to and from these nodes, including client traffic.
     BlackHole {
         node: N,
     },
-    /// These nodes are cut from the others and joined again, half a period each.
+    /// Repeatedly isolates these nodes for half of `period`, then reconnects them for the other half.
     Flap {
         isolate: N,
         period: Duration,
     },
-    /// One after the other, each node is killed or told to stop, stays down for a while, and is started.
+    /// Restarts the nodes one at a time. Each node is killed or stopped, and is started again after `down`.
     RollingRestart {
         node: N,
         down: Duration,
-        /// From one node's start to the next one's end.
+        /// The time between starting one node and stopping the next.
         pause: Duration,
-        /// It is told, and takes its leave.
+        /// Whether each node shuts down gracefully instead of being killed.
         stop: bool,
     },
-    /// The machine goes dark, and comes back with an empty disk.
+    /// The machine loses power and restarts with an empty disk.
     Wipe {
         node: N,
     },
-    /// Something is wrong with the machine.
+    /// Injects a CPU, disk or clock fault into the node's machine.
     Trouble {
         node: N,
         trouble: Trouble,
     },
-    /// Something is wrong with all clients of this group.
+    /// Injects a fault into every client of the named group.
     Client {
         client: String,
         trouble: ClientTrouble,
@@ -88,23 +89,23 @@ pub enum Action<N> {
     },
 }
 
-/// What an operator wants. Queues are indices into [`super::Scenario::queues`].
+/// An operator's request to the cluster. Queues are indices into [`super::Scenario::queues`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminAction {
-    /// The node is to lead the queue.
+    /// Makes the node the leader of the queue.
     TransferLeader { queue: usize },
-    /// The node, a learner, is to vote in it.
+    /// Promotes the node from learner to voter of the queue.
     Grow { queue: usize },
-    /// The node is to vote in it no more.
+    /// Removes the node from the voters of the queue.
     Shrink { queue: usize },
-    /// The node, a spare, is started, and to join the cluster.
+    /// Starts a spare node and adds it to the cluster.
     AddMember,
-    /// The node is to leave the cluster for good.
+    /// Removes the node from the cluster permanently.
     RemoveMember,
 }
 
 impl AdminAction {
-    /// The queue that it is about, if it is about one.
+    /// Returns the affected queue, or `None` for a change of cluster membership.
     pub fn queue(self) -> Option<usize> {
         match self {
             Self::TransferLeader { queue } | Self::Grow { queue } | Self::Shrink { queue } => Some(queue),
@@ -112,7 +113,7 @@ impl AdminAction {
         }
     }
 
-    /// The same request about another queue.
+    /// Returns this request with its queue replaced by `queue`.
     #[must_use]
     pub fn with_queue(self, queue: usize) -> Self {
         match self {
@@ -124,16 +125,16 @@ impl AdminAction {
     }
 }
 
-/// What a link does to datagrams.
+/// An impairment of the datagrams on a network link.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Weather {
-    /// On top of the usual latency, drawn for each datagram.
+    /// Extra latency, chosen at random from this range for each datagram.
     Latency(Spread<Duration>),
-    /// Probability, 0 to 1, on top of the usual loss.
+    /// The probability (0 to 1) that a datagram is dropped, in addition to the baseline loss.
     Loss(f64),
-    /// Probability, 0 to 1, on top of the usual doublings.
+    /// The probability (0 to 1) that a datagram is duplicated, in addition to the baseline duplication.
     Duplicate(f64),
-    /// This share is held back so long that later ones overtake it.
+    /// Delays the fraction `share` of datagrams by `delay`, so that later datagrams overtake them.
     Reorder {
         share: f64,
         delay: Spread<Duration>,
@@ -144,46 +145,46 @@ pub enum Weather {
     },
 }
 
-/// What is wrong with a machine.
+/// A CPU, disk or clock fault on a node's machine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trouble {
-    /// Each poll of a task occupies the processor for so long.
+    /// Each poll of a task occupies the CPU for the duration `poll`.
     SlowCpu {
         poll: Duration,
     },
     DiskError(DiskError),
-    /// So many bits of synced data flip.
+    /// Flips `bits` bits in synced data.
     BitRot {
         bits: u64,
     },
-    /// So many syncs write a sector to the wrong place.
+    /// The next `writes` fsyncs each write a sector to the wrong offset.
     Misdirect {
         writes: u64,
     },
-    /// The wall clock is off by so many nanoseconds.
+    /// Shifts the wall clock by `by_nanos` nanoseconds.
     ClockJump {
         by_nanos: i64,
     },
-    /// Both clocks and the timers gain so many parts per million.
+    /// The wall clock, the monotonic clock and timers run fast by `gain` parts per million (slow if negative).
     ClockDrift {
         gain: i32,
     },
-    /// Both clocks stand still, with the timers, or the wall clock only.
+    /// Stops the wall clock. Unless `wall_only` is set, the monotonic clock and timers stop too.
     ClockFreeze {
         wall_only: bool,
     },
-    /// A drawn file disappears, among those whose names begin with `prefix`.
+    /// Deletes a random file whose name starts with `prefix`.
     LoseFile {
         prefix: String,
     },
-    /// The data folder is copied, for a later [`Trouble::Restore`].
+    /// Copies the data folder for a later [`MachineFault::Restore`].
     BackUp,
     /// The machine loses power, and its data folder is replaced with the latest copy.
     Restore,
 }
 
 impl Trouble {
-    /// Whether it destroys data that was synced.
+    /// Returns whether this fault destroys synced data.
     pub(crate) fn loses_data(&self) -> bool {
         matches!(self, Self::BitRot { .. } | Self::Misdirect { .. } | Self::LoseFile { .. } | Self::Restore)
     }
@@ -191,7 +192,7 @@ impl Trouble {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskError {
-    /// Syncs fail with `EIO` and drop what they should have written.
+    /// Each fsync fails with `EIO` and discards the pending writes.
     Sync,
     /// Reads fail with `EIO`.
     Read,
@@ -201,34 +202,35 @@ pub enum DiskError {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum ClientTrouble {
-    /// Each poll of the client occupies its processor for so long: it reads and settles late.
+    /// Each poll of the client occupies its CPU for the duration `poll`, so the client reads and settles late.
     Slow { poll: Duration },
-    /// The processes end at once, without a word; they start again when the step ends.
+    /// Kills the client processes without an AMQP close handshake. They restart when the step ends.
     Crash,
-    /// All connections of the group break this often.
+    /// Breaks all connections of the group at the interval `every`.
     Churn { every: Duration },
-    /// The channels of publishers end this often, right behind a publish that has no answer yet.
+    /// Closes the publishers' channels at the interval `every`, right after a publish that is still unconfirmed.
     ChannelClose { how: ChannelEnd, every: Duration },
-    /// Publishers heed neither `connection.blocked` nor their own window.
+    /// Publishers ignore `connection.blocked` and their own in-flight limit.
     IgnoreFlow,
 }
 
-/// How a publisher's channel ends.
+/// How the `channel-close` fault closes a publisher's channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChannelEnd {
-    /// The client closes it, and opens it again on the same connection.
+    /// The client closes the channel and reopens it on the same connection.
     Clean,
-    /// The client asks for what is not there: the broker closes it, and drops what was sent behind. The client opens it
-    /// again on the same connection.
+    /// The client refers to a missing queue, so the broker closes the channel and discards later frames on it. The
+    /// client reopens the channel on the same connection.
     Error,
-    /// The client closes it in the middle of a message, which is no AMQP: the broker must close the connection.
+    /// The client closes the channel in the middle of a message. This violates AMQP, so the broker must close the
+    /// connection.
     Half,
 }
 
 impl ChannelEnd {
     pub const ALL: [Self; 3] = [Self::Clean, Self::Error, Self::Half];
 
-    /// As in the file.
+    /// Returns the name used in scenario files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Clean => "clean",
@@ -244,40 +246,41 @@ impl ChannelEnd {
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Partition<N> {
-    /// These nodes, each and together, are cut from the others; clients still reach every node.
+    /// Cuts these nodes off, as one group, from the other nodes. Clients still reach every node.
     Isolate(N),
     /// No datagram passes between nodes of different parts.
     Halves(Vec<N>),
-    /// The other nodes fall into two halves that do not hear each other; these hear both.
+    /// Splits the other nodes into two halves that cannot reach each other. The given nodes reach both halves.
     Bridge(N),
-    /// Each node hears a majority, and no two the same: on a ring of all nodes, only near ones hear each other.
+    /// Arranges the nodes in a ring where only nearby nodes are connected, so each node reaches a different majority.
     Ring,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reset<N> {
-    /// Every connection that ends at these nodes, from clients and from peers.
+    /// Resets all client and peer connections of these nodes.
     Node(N),
-    /// Every connection of the clients of this group: a name among publishers, consumers, getters and lockers.
+    /// Resets all connections of the named client group.
     Client(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallWhat {
-    /// Only syncs.
+    /// Only fsyncs stall.
     Sync,
-    /// Reads, writes and syncs.
+    /// Reads, writes and fsyncs stall.
     All,
 }
 
 impl<N> Action<N> {
-    /// Whether only the native client can be made to do it.
+    /// Returns whether this action requires the native client.
     pub fn is_native_only(&self) -> bool {
         use ClientTrouble::{ChannelClose, Crash, IgnoreFlow};
         matches!(self, Self::Client { trouble: Crash | ChannelClose { .. } | IgnoreFlow, .. })
     }
 
-    /// Whether it does its work on a node that is down as well: it starts it, or takes from its disk.
+    /// Returns whether this action also affects a node that is down, because it starts the node or acts on its stored
+    /// data.
     pub fn is_for_the_down(&self) -> bool {
         match self {
             Self::Restart { .. } | Self::Wipe { .. } => true,
@@ -286,7 +289,7 @@ impl<N> Action<N> {
         }
     }
 
-    /// The action's key in the file.
+    /// Returns the action's key in scenario files.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Partition(_) => "partition",
@@ -335,7 +338,8 @@ impl<N> Action<N> {
         }
     }
 
-    /// The same action with each target replaced, in the order in which the file's format names them.
+    /// Returns this action with each target mapped by `replace`. Targets are visited in file order (`from` before
+    /// `to`).
     pub fn map<M>(&self, mut replace: impl FnMut(&N) -> M) -> Action<M> {
         match self {
             Self::Partition(Partition::Isolate(nodes)) => Action::Partition(Partition::Isolate(replace(nodes))),

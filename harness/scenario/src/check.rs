@@ -1,4 +1,4 @@
-//! From the file's text to a [`Scenario`], or to all that is wrong with it.
+//! Parses and validates a scenario file into a [`Scenario`], or reports all of its errors.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,14 +24,14 @@ use super::{
 };
 use crate::BODY_BYTES_MIN;
 
-/// The least that a message's body must hold, in bytes: its identity is written there.
+/// The minimum body size in bytes. The body must have room for the message id.
 const BODY_MIN: u64 = BODY_BYTES_MIN as u64;
 /// The largest body, in bytes.
 const BODY_MAX: u64 = 16 * 1024 * 1024;
 
 pub(super) const NO_CLIENTS: &str = "the scenario has no clients";
 
-const EXAMPLE: &str = "the least there is:\n\
+const EXAMPLE: &str = "a minimal scenario:\n\
     version = 1\n\
     name = \"first\"\n\
     run = { duration = \"10s\" }\n\
@@ -40,19 +40,18 @@ const EXAMPLE: &str = "the least there is:\n\
     publishers = [{ name = \"pub\", queue = \"orders\", rate = 100 }]";
 
 impl Scenario {
-    /// Reads and checks a scenario. `path` is only for messages and records.
+    /// Parses and validates a scenario. `path` is used only in messages and records.
     ///
     /// # Errors
-    /// Everything that is wrong with the text, in the order of the file; only mistakes of TOML's own syntax keep the
-    /// rest from being looked at.
+    /// Returns all problems in file order. Only TOML syntax errors prevent further validation.
     pub fn parse(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
         Self::read(path, text, true)
     }
 
-    /// The same for an application that takes the place of the scenario's clients: it needs to have none.
+    /// Parses a scenario whose workload is an external application, so built-in clients are optional.
     ///
     /// # Errors
-    /// As [`Self::parse`].
+    /// See [`Self::parse`].
     pub fn parse_for_application(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
         Self::read(path, text, false)
     }
@@ -67,8 +66,10 @@ impl Scenario {
     }
 }
 
-/// Turns tables into what they mean. What is missing or wrong has been reported; a harmless value stands in for it,
-/// which nobody sees, because a file with problems never becomes a scenario.
+/// Validates deserialized tables and converts them to the scenario model.
+///
+/// A missing or invalid value is reported and replaced with a placeholder, so validation can continue. Callers never
+/// see placeholders, because a file with problems yields no scenario.
 pub(super) struct Checker<'a> {
     pub(super) problems: &'a mut Problems,
     pub(super) text: &'a str,
@@ -80,7 +81,7 @@ impl Checker<'_> {
         if let Field(Some(version)) = &file.version
             && version.value != 1
         {
-            let message = format!("version {} of the format is not known", version.value);
+            let message = format!("unsupported format version {}", version.value);
             self.problems.add(
                 &version.span,
                 message,
@@ -205,7 +206,7 @@ impl Checker<'_> {
             && size < DISK_MIN
         {
             let help = Some("write `size = \"64MiB\"` or more, or leave it out".to_owned());
-            self.problems.add(&at.span, "no node can begin on so small a disk", "16MiB is the least", help);
+            self.problems.add(&at.span, "the disk is too small to start a node", "must be at least 16MiB", help);
         }
         size.max(DISK_MIN)
     }
@@ -216,7 +217,7 @@ impl Checker<'_> {
             && size < warren_platform::defaults::CONTENTS_MAX_LEAST
         {
             let help = Some("write `memory = \"4MiB\"` or more, or leave it out".to_owned());
-            self.problems.add(&at.span, "no node runs with so little memory", "1MiB is the least", help);
+            self.problems.add(&at.span, "the memory limit is too low to run a node", "must be at least 1MiB", help);
         }
         Some(size)
     }
@@ -227,7 +228,7 @@ impl Checker<'_> {
             && !(size.is_power_of_two() && (512..=SECTOR).contains(&size))
         {
             let help = Some("write `sector = \"512B\"` or `\"4KiB\"`".to_owned());
-            self.problems.add(&at.span, "no disk has such sectors", "512B, 1KiB, 2KiB or 4KiB", help);
+            self.problems.add(&at.span, "invalid sector size", "512B, 1KiB, 2KiB or 4KiB", help);
             return SECTOR;
         }
         size
@@ -355,7 +356,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The names of all groups of clients; each must be used once, and look unlike a node's.
+    /// Returns the names of all client groups. Reports duplicates, and a scenario that needs clients but has none.
     fn client_names(&mut self, file: &File) -> Vec<String> {
         let publishers = file.publishers.iter().map(|table| &table.value.name);
         let consumers = file.consumers.iter().map(|table| &table.value.name);
@@ -374,7 +375,7 @@ impl Checker<'_> {
         if clients == 0 && self.needs_clients {
             let help = "add `[[publishers]]` with `name = \"pub\"`, `queue`, `rate = 100`; only `ferret live SCENARIO -- \
                         COMMAND` needs none";
-            let label = "nobody publishes or consumes";
+            let label = "no publishers or consumers";
             self.problems.add(&(0..0), NO_CLIENTS, label, Some(help.to_owned()));
         }
         names
@@ -387,13 +388,18 @@ impl Checker<'_> {
         let named: BTreeSet<Invariant> = listed.filter_map(|at| Invariant::from_name(&at.value.text)).collect();
         let invariants = match &table.invariants {
             Field(Some(list)) if !all(list) => named,
-            // Who names one beside `all` means it, whether or not the scenario gives it something to check.
+            // An invariant listed next to `all` is required even if the scenario does not exercise it.
             _ => &(&required::checkable(scenario) - &violated) | &named,
         };
         for at in &table.violated {
             if Invariant::from_name(&at.value.text).is_some_and(|violated| invariants.contains(&violated)) {
                 let message = format!("`{}` is expected both to hold and to be violated", at.value.text);
-                self.problems.add(&at.span, message, "also under `invariants`", Some("leave it out of one".into()));
+                self.problems.add(
+                    &at.span,
+                    message,
+                    "also under `invariants`",
+                    Some("remove it from one of the two lists".into()),
+                );
             }
         }
         Expect {
@@ -425,24 +431,24 @@ impl Checker<'_> {
         let Field(Some(at)) = field else { return String::new() };
         let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let node_like = at.value.strip_prefix('n').is_some_and(|rest| rest.parse::<u64>().is_ok());
-        // It names a folder too.
+        // The name is also used as a directory name.
         let good = (1..=NAME_BYTES_MAX).contains(&at.value.len()) && !at.value.starts_with('.');
         if !good || !at.value.chars().all(allowed) {
-            let message = format!("`{}` is no name for {of}", at.value);
+            let message = format!("`{}` is not a valid name for {of}", at.value);
             let label = format!("1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`, not beginning with `.`");
             self.problems.add(&at.span, message, label, None);
         } else if node_like {
-            let message = format!("`{}` is no name for {of}", at.value);
-            self.problems.add(&at.span, message, "this is what a node is called", Some("choose another name".into()));
+            let message = format!("`{}` is not a valid name for {of}", at.value);
+            self.problems.add(&at.span, message, "reserved for nodes", Some("choose another name".into()));
         }
         at.value.clone()
     }
 
-    /// A name that only the broker and its clients use: almost any text.
+    /// Validates a queue or exchange name. It is only used over AMQP, so almost any text is allowed.
     pub(super) fn name_there(&mut self, field: &Field<String>, of: &str) -> String {
         let Field(Some(at)) = field else { return String::new() };
         if !(1..=NAME_BYTES_MAX).contains(&at.value.len()) || at.value.contains(char::is_control) {
-            let message = format!("`{}` is no name for {of}", at.value);
+            let message = format!("`{}` is not a valid name for {of}", at.value);
             let label = format!("1 to {NAME_BYTES_MAX} bytes, without control characters");
             self.problems.add(&at.span, message, label, None);
         }
@@ -455,7 +461,12 @@ impl Checker<'_> {
         if let Some(first) = seen.insert(at.value.clone(), line) {
             let message = format!("there are two {what}s called `{}`", at.value);
             let help = format!("the first is in line {first}; choose another name here");
-            self.problems.add(&at.span, message.replace("group of clientss", "groups of clients"), "taken", Some(help));
+            self.problems.add(
+                &at.span,
+                message.replace("group of clientss", "groups of clients"),
+                "duplicate name",
+                Some(help),
+            );
         }
     }
 
@@ -483,15 +494,14 @@ impl Checker<'_> {
         match text::size_range(&at.value.0) {
             Ok(spread) if spread.min >= BODY_MIN && spread.max <= BODY_MAX => spread,
             Ok(_) => {
-                let help = format!(
-                    "a body holds its message's identity: write at least `\"{BODY_MIN}B\"`, at most `\"16MiB\"`"
-                );
+                let help =
+                    format!("the body must hold the message id: write at least `\"{BODY_MIN}B\"`, at most `\"16MiB\"`");
                 let label = format!("{BODY_MIN}B to 16MiB");
                 self.problems.add(&at.span, "`body` is out of range", label, Some(help));
                 Spread::exactly(128)
             }
             Err(wrong) => {
-                self.wrong(&at.span, "this is no size", wrong);
+                self.wrong(&at.span, "invalid size", wrong);
                 Spread::exactly(128)
             }
         }
@@ -518,7 +528,7 @@ impl Checker<'_> {
                 duration
             }
             Err(wrong) => {
-                self.wrong(&at.span, "this is no duration", wrong);
+                self.wrong(&at.span, "invalid duration", wrong);
                 default.min
             }
         }
@@ -537,7 +547,7 @@ impl Checker<'_> {
                 spread
             }
             Err(wrong) => {
-                self.wrong(&at.span, "this is no duration", wrong);
+                self.wrong(&at.span, "invalid duration", wrong);
                 default
             }
         }
@@ -572,7 +582,7 @@ fn repro(table: ReproTable) -> Repro {
     }
 }
 
-/// The thing that a name stands for; the schema has checked that it is known.
+/// Converts an optional name to its value. The schema has already rejected unknown names.
 pub(super) fn named<K, T>(field: &Field<Name<K>>, from_name: impl Fn(&str) -> Option<T>) -> Option<T> {
     field.0.as_ref().and_then(|at| from_name(&at.value.text))
 }

@@ -1,7 +1,7 @@
-//! From a seed's draws to a scenario that has none left.
+//! Converts a scenario with a randomized timeline into one with a fixed timeline.
 //!
-//! [`Scenario::concrete`] replaces what a timeline left to chance by what came of it in one run. Roles that are not a
-//! matter of chance (`leader:Q`, `followers:Q`) stay: they are resolved when the step begins, in every run anew.
+//! [`Scenario::concrete`] replaces each random time and target with its value in one run. Roles that are not random
+//! (`leader:Q`, `followers:Q`) are kept, and every run resolves them when the step starts.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,12 +11,13 @@ use warren_platform::NodeId;
 use super::{Scenario, Seeds, Spread, Step, Target, resolve};
 
 impl Scenario {
-    /// The scenario with the timeline that `seed` drew, as it took place in `history`, and with no other seed. Steps
-    /// that never began are gone.
+    /// Returns a copy that runs only `seed`, with the step times and targets that occurred in `history`. Steps that
+    /// never started are omitted.
     pub fn concrete(&self, seed: u64, history: &History) -> Self {
         let begun = begun(self, history);
         let first = history.events.iter().find(|event| matches!(event.kind, EventKind::Publish { .. }));
-        // Histories count from the beginning of the load. In older ones that was the tick after the first publish.
+        // Timestamps count from the start of the load. In older histories, the load started one tick after the first
+        // publish.
         let tick = u64::try_from(self.run.tick.as_nanos()).unwrap_or(u64::MAX);
         let first = first.filter(|event| event.at > Nanos(0));
         let origin = Nanos(first.map_or(0, |event| (event.at.0 / tick + 1) * tick));
@@ -26,7 +27,7 @@ impl Scenario {
             let Some(Begun { at, leaders, members }) = begun.get(&fault).cloned() else { continue };
             let written = &self.steps[drawn.step];
             let members = |queue: usize| members[queue].clone();
-            // A drawn follower is one node from now on, which does not wait for a leader.
+            // A random follower becomes a fixed node, so the step will no longer wait for a leader to be elected.
             let mut waits_no_more = written.trigger.is_some();
             let mut drawn_from = Vec::new();
             let _ = written.action.map(|targets| drawn_from.push(targets.clone()));
@@ -81,16 +82,16 @@ impl Scenario {
     }
 }
 
-/// When a step began, and who led and who made up each queue then.
+/// The start time of a step, and each queue's leader and members at that time.
 #[derive(Clone)]
 struct Begun {
     at: Nanos,
     leaders: Vec<Option<NodeId>>,
-    /// Who votes in it, and who follows without a vote.
+    /// The voters and the learners of each queue.
     members: Vec<[Vec<NodeId>; 2]>,
 }
 
-/// By number of the fault; those that never began are missing.
+/// Returns the start of each fault, keyed by fault number. Faults that never started are omitted.
 fn begun(scenario: &Scenario, history: &History) -> BTreeMap<usize, Begun> {
     let mut view = ClusterView::default();
     let mut begun = BTreeMap::new();

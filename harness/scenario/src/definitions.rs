@@ -1,8 +1,8 @@
-//! The topology of a real broker in a scenario: `[cluster] definitions` names a file as RabbitMQ and Warren export it.
+//! Imports a broker's topology into a scenario. `[cluster] definitions` names a file exported by RabbitMQ or Warren.
 //!
-//! What the scenario names of it, and all that messages can reach from there, is written into the scenario's text while
-//! its file is read, as tables that anybody could have written. So run folders, reproducers and what a swarm draws need
-//! no second file. Everything that was in the text before stays on its line.
+//! When the scenario is read, the queues and exchanges that it uses, and all those reachable from them, are added to
+//! its text as ordinary tables. Run folders, reproducers and swarm scenarios therefore need no second file to run with
+//! built-in clients. The original text keeps its line numbers.
 
 mod broker;
 mod outline;
@@ -30,10 +30,10 @@ use toml::{
 use super::{Problem, Problems, text::duration};
 
 const KEY: &str = "definitions";
-/// What the key is called once the file is written out.
+/// The key that replaces `definitions` once the definitions are expanded into the scenario text.
 const DONE: &str = "defined-by";
 
-/// The tables in which clients and steps name queues and exchanges.
+/// The scenario tables that can refer to queues and exchanges.
 const NAMING: [&str; 10] = [
     "queues",
     "exchanges",
@@ -47,27 +47,26 @@ const NAMING: [&str; 10] = [
     "swarm",
 ];
 
-/// The tables of a scenario's own clients.
+/// The scenario tables that define built-in clients.
 const CLIENTS: [&str; 6] = ["publishers", "consumers", "getters", "lockers", "subscribers", "admins"];
 
-/// What a scenario says that its definitions depend on.
+/// The scenario settings that affect how definitions are converted.
 struct Setting {
     nodes: u64,
     /// How long the load lasts.
     load: Duration,
 }
 
-/// The scenario's text with what it takes from its file of definitions, if it names one. `read` gives the text of a
-/// file.
+/// Returns the scenario text with tables added from its definitions file, if it names one. `read` loads a file.
 ///
 /// # Errors
-/// What cannot be read, or be said in a scenario.
+/// Fails if the file is unreadable or uses a feature that scenarios do not support.
 pub fn written_out(
     path: &str,
     text: String,
     read: impl Fn(&Path) -> io::Result<String>,
 ) -> Result<String, Vec<Problem>> {
-    // Whatever is wrong with the text itself is told where it is parsed.
+    // Errors in the scenario text are reported later, by the parser.
     let Ok(document) = DeTable::parse(&text) else { return Ok(text) };
     let document = document.get_ref();
     let cluster = document.get("cluster").and_then(|cluster| cluster.get_ref().as_table());
@@ -75,12 +74,12 @@ pub fn written_out(
     let Some(name) = named.get_ref().as_str() else { return Ok(text) };
     let refused = |label: String, help: Option<&str>| {
         let mut problems = Problems::new(path, &text);
-        problems.add(&named.span(), format!("nothing can be taken from `{name}`"), label, help.map(str::to_owned));
+        problems.add(&named.span(), format!("cannot import definitions from `{name}`"), label, help.map(str::to_owned));
         problems.into_sorted()
     };
     let file: PathBuf = Path::new(path).parent().unwrap_or(Path::new("")).join(name);
-    let json =
-        read(&file).map_err(|error| refused(error.to_string(), Some("the path begins at the scenario's folder")))?;
+    let json = read(&file)
+        .map_err(|error| refused(error.to_string(), Some("the path is relative to the scenario's folder")))?;
     let vhost = cluster.and_then(|cluster| cluster.get("vhost")).and_then(|vhost| vhost.get_ref().as_str());
     let mentions = mentions(document);
     let setting = Setting {
@@ -103,8 +102,7 @@ pub fn written_out(
     if !tables.problems.is_empty() {
         let mut problems = Problems::new(path, &text);
         for (message, label) in &tables.problems {
-            let help =
-                "leave it out of what the scenario uses, or write the queue or exchange into the scenario yourself";
+            let help = "remove the references to this queue or exchange, or define it in the scenario";
             problems.add(&named.span(), message.as_str(), label.as_str(), Some(help.to_owned()));
         }
         return Err(problems.into_sorted());
@@ -126,7 +124,7 @@ pub fn written_out(
         }
     }
     changes.push((text.len()..text.len(), end));
-    // From the end on, so that places stay what they are.
+    // Apply the edits back to front, so that earlier offsets stay valid.
     changes.sort_by_key(|(place, _)| place.start);
     let mut text = text;
     for (place, new) in changes.into_iter().rev() {
@@ -135,11 +133,11 @@ pub fn written_out(
     Ok(text)
 }
 
-/// Reads a scenario with what it takes from its file of definitions. What is wrong with that part is told at the line
-/// that names the file, since nobody sees the tables that were made of it.
+/// Expands a scenario's definitions and parses the result. Users never see the generated tables, so errors in them are
+/// reported at the `definitions` line.
 ///
 /// # Errors
-/// As those of [`written_out`] and `parse`.
+/// Returns the errors of [`expand_definitions`] and `parse`.
 pub fn parse_written_out<T>(
     path: &str,
     text: String,
@@ -156,19 +154,20 @@ pub fn parse_written_out<T>(
         let mut told = Problems::new(path, &text);
         for problem in taken {
             let line = written.lines().nth(problem.line() - 1).unwrap_or_default();
-            told.add(&named, &problem.message, format!("{}: it says `{line}`", problem.label()), problem.help);
+            told.add(&named, &problem.message, format!("{}: imported as `{line}`", problem.label()), problem.help);
         }
         own.extend(told.into_sorted());
         own
     })
 }
 
-/// The file of definitions that a scenario names.
+/// Returns the value of `[cluster] definitions`.
 fn named_in<'a, 'b>(document: &'a DeTable<'b>) -> Option<&'a Spanned<DeValue<'b>>> {
     document.get("cluster")?.get_ref().as_table()?.get(KEY)
 }
 
-/// Where a list of tables between brackets takes another one, and what must stand before that.
+/// Returns the offset at which to append to an inline array, and the separator to insert first. Returns `None` for any
+/// other value.
 fn inline(text: &str, value: &Spanned<DeValue<'_>>) -> Option<(usize, &'static str)> {
     let items = value.get_ref().as_array()?;
     let written = &text[value.span()];
@@ -183,10 +182,10 @@ fn inline(text: &str, value: &Spanned<DeValue<'_>>) -> Option<(usize, &'static s
     Some((value.span().end - 1, if has_comma { "" } else { ", " }))
 }
 
-/// The keys under which exchanges are named.
+/// The keys whose values are exchange names.
 const OF_EXCHANGES: [&str; 3] = ["exchange", "alternate", "dead-letter-exchange"];
 
-/// Every text in the tables that name queues and exchanges, and what the scenario defines itself.
+/// Collects the strings that may refer to queues and exchanges, and the names that the scenario defines itself.
 fn mentions(document: &DeTable<'_>) -> Mentions {
     let (queues, exchanges) = (names(document, "queues"), names(document, "exchanges"));
     let mut mentions = Mentions { queues, exchanges, ..Mentions::default() };
@@ -197,7 +196,7 @@ fn mentions(document: &DeTable<'_>) -> Mentions {
             DeValue::String(text) if OF_EXCHANGES.contains(&key) => {
                 _ = mentions.of_exchanges.insert(text.to_string());
             }
-            // That of a client, or what the scenario defines.
+            // A `name` key defines a client, queue or exchange. It is not a reference.
             DeValue::String(_) if key == "name" => {}
             DeValue::String(text) => drop(mentions.texts.insert(text.to_string())),
             DeValue::Array(items) => left.extend(items.iter().map(|item| (key, item.get_ref()))),
@@ -210,7 +209,7 @@ fn mentions(document: &DeTable<'_>) -> Mentions {
     mentions
 }
 
-/// What a list of the scenario already has.
+/// Returns the `name` of each table in the array `list`.
 fn names(document: &DeTable<'_>, list: &str) -> BTreeSet<String> {
     let items = document.get(list).and_then(|list| list.get_ref().as_array());
     let names = items.into_iter().flat_map(|items| items.iter());

@@ -1,9 +1,8 @@
-//! From a scenario and a seed to a concrete timeline.
+//! Generates a concrete timeline from a scenario and a seed.
 //!
-//! Times, `any`, `majority`, `minority` and the rank of `one-follower` are drawn here, before the run begins, from a
-//! generator of their own: the timeline does not depend on what happens in the run. Who leads a queue does, so
-//! `leader:Q` and its like stay open until the step begins; [`resolve`] closes them. So does when a step with a trigger
-//! begins.
+//! Times, `any`, `majority`, `minority` and the rank of `one-follower` are drawn before the run from a dedicated RNG,
+//! so they do not depend on events in the run. Roles such as `leader:Q` do depend on the run: [`resolve`] maps them to
+//! nodes when the step starts. The start time of a triggered step also depends on the run.
 
 use std::time::Duration;
 
@@ -13,22 +12,22 @@ use warren_platform::NodeId;
 
 use super::{Action, Scenario, Spread, Target};
 
-/// The generator's stream, so that the timeline's draws are independent of every other use of the seed.
+/// The RNG stream for the timeline, which makes it independent of other uses of the seed.
 const STREAM: u128 = 0x7469_6d65_6c69_6e65;
 
-/// A step with its times and its chance drawn.
+/// A step whose random times and targets have been chosen.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DrawnStep {
     /// Index into [`Scenario::steps`].
     pub step: usize,
-    /// When it begins, since the start of the load, or since the step's trigger.
+    /// The start time, relative to the start of the load or to the step's trigger.
     pub at: Duration,
-    /// How long it lasts; `None`: until a later step ends it, or the load does.
+    /// The duration. With `None`, the fault lasts until a later step ends it or the load ends.
     pub lasts: Option<Duration>,
     pub action: Action<Vec<DrawnTarget>>,
 }
 
-/// A target with nothing left to chance.
+/// A target whose random choices have been made. Roles are resolved later, when the step starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrawnTarget {
     Leader(usize),
@@ -47,8 +46,8 @@ pub enum DrawnTarget {
 }
 
 impl Scenario {
-    /// The timeline for `seed`, in order of time (steps of one instant in the order of the file), those that wait for a
-    /// trigger last. A repeated step is there as often as it is done.
+    /// Returns the timeline for `seed`, sorted by start time and then by file order. Triggered steps come last. A
+    /// repeated step appears once per repetition.
     pub fn draw(&self, seed: u64) -> Vec<DrawnStep> {
         let mut rng = Pcg64::new(u128::from(seed), STREAM);
         let mut drawn = Vec::new();
@@ -71,7 +70,8 @@ impl Scenario {
         drawn
     }
 
-    /// Nodes that one step has drawn already (`taken`) are not drawn again by it, as long as there are others.
+    /// Makes the random choices for `targets`. Nodes that this step already uses (`taken`) are chosen only if no others
+    /// remain.
     fn draw_targets(&self, targets: &[Target], taken: &mut Vec<NodeId>, rng: &mut Pcg64) -> Vec<DrawnTarget> {
         let nodes = self.cluster.nodes;
         let majority = nodes / 2 + 1;
@@ -112,7 +112,7 @@ impl Scenario {
 }
 
 impl Spread<Duration> {
-    /// A value between the two ends, both included, to the nanosecond.
+    /// Returns a random duration in this inclusive range, with nanosecond resolution.
     pub fn draw(&self, rng: &mut impl rand::Rng) -> Duration {
         if self.min == self.max {
             return self.min;
@@ -123,16 +123,16 @@ impl Spread<Duration> {
 }
 
 impl Spread<u64> {
-    /// A value between the two ends, both included.
+    /// Returns a random value in this inclusive range.
     pub fn draw(&self, rng: &mut impl rand::Rng) -> u64 {
         if self.min == self.max { self.min } else { rng.random_range(self.min..=self.max) }
     }
 }
 
-/// The nodes that `targets` mean now, sorted, each once. A queue without a known leader has nobody at `leader:Q`, and
-/// all its voters among `followers:Q`.
+/// Resolves `targets` to a sorted list of distinct nodes. If a queue has no known leader, `leader:Q` is empty and
+/// `followers:Q` contains all voters.
 ///
-/// `leader` tells who leads a queue, `members` who votes in it and who follows without a vote, both by index into
+/// `leader` returns a queue's leader, and `members` its voters and learners. Both take an index into
 /// [`Scenario::queues`].
 pub fn resolve(
     targets: &[DrawnTarget],
@@ -281,7 +281,7 @@ steps = [
         assert_eq!([ranked(0), ranked(1), ranked(2)], [[NodeId(1)], [NodeId(3)], [NodeId(1)]]);
         let learner = |rank| resolve(&[DrawnTarget::OneLearner { queue: 0, rank }], leader, voters);
         assert_eq!([learner(0), learner(1)], [[NodeId(4)], [NodeId(5)]]);
-        assert!(resolve(&[DrawnTarget::Leader(0)], |_| None, voters).is_empty(), "nobody leads");
+        assert!(resolve(&[DrawnTarget::Leader(0)], |_| None, voters).is_empty(), "there is no leader");
         let both = [DrawnTarget::Node(NodeId(2)), DrawnTarget::Leader(0)];
         assert_eq!(resolve(&both, leader, voters), [NodeId(2)], "each node once");
     }

@@ -1,48 +1,48 @@
-//! What a run must show to pass.
+//! The pass criteria of a scenario: invariants, coverage conditions and thresholds.
 
 use std::{collections::BTreeSet, time::Duration};
 
 use ferret_check::Invariant;
 
-/// What a run must show to pass.
+/// The pass criteria of a run.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Expect {
-    /// Must hold, and must have had something to check. `["all"]` in the file stands for every invariant that the
-    /// scenario's clients and faults give something to check; the rest is judged too, but may be vacuous.
+    /// Invariants that must hold and must be exercised. `["all"]` in the file selects every invariant that the
+    /// scenario's clients and faults exercise. The others are checked too, but may hold vacuously.
     pub invariants: BTreeSet<Invariant>,
-    /// Must be violated: the run passes only if exactly these are. For scenarios with a planted bug.
+    /// The run passes only if exactly these invariants are violated. Used in scenarios with a planted bug.
     pub violated: BTreeSet<Invariant>,
-    /// Must have happened at least once over all seeds, or they tested less than the scenario says.
+    /// Coverage conditions: events that must each occur in at least one seed.
     pub sometimes: BTreeSet<Sometimes>,
     pub thresholds: Vec<Threshold>,
-    /// So many faults must have had an effect, or the run tested less than the scenario says.
+    /// The minimum number of faults that must have an effect for the run to pass.
     pub effective_faults: u64,
 }
 
-/// Something that a run must have reached, or the scenario tests less than it says.
+/// A coverage condition: an event that must occur to show that the scenario exercised the intended behavior.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Sometimes {
     /// A queue's leader changed after the first election.
     LeaderChanged,
     /// A delivery was flagged as redelivered.
     Redelivered,
-    /// A publish ended without an answer.
+    /// A publish received neither an ack nor a nack.
     UnknownOutcome,
     /// A publish was nacked.
     Nacked,
     /// A replica received a snapshot from its leader.
     SnapshotInstalled,
-    /// A log was cut behind a snapshot.
+    /// A log was compacted after a snapshot.
     Compacted,
-    /// A client lost its connection and made another.
+    /// A client lost its connection and reconnected.
     Reconnected,
     /// A get found the queue empty.
     GetEmpty,
     /// A publish was returned as unroutable.
     Returned,
-    /// A client was given a lock while another, cut off, believed to have it.
+    /// A client acquired a lock while a disconnected client still assumed that it held the lock.
     LockOverlap,
-    /// A client kept a message for longer than the broker grants, and lost its channel.
+    /// A delivery stayed unacked beyond the consumer timeout, and the broker closed the channel.
     ConsumerTimeout,
 }
 
@@ -83,21 +83,21 @@ impl Sometimes {
     }
 }
 
-/// A limit on something measured over the whole run.
+/// A limit on a metric that is measured over the whole run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Threshold {
     pub metric: Metric,
     pub comparison: Comparison,
     pub limit: Limit,
-    /// The limit as the scenario says it: `< 400ms`.
+    /// The limit as written in the scenario, such as `< 400ms`.
     pub text: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Metric {
-    /// From a publish to its confirm.
+    /// The latency from a publish to its confirm.
     Confirm(Quantile),
-    /// From a publish to its first delivery.
+    /// The latency from a publish to its first delivery.
     EndToEnd(Quantile),
     /// The longest time without any confirm while publishes were outstanding.
     UnavailableMax,
@@ -105,11 +105,11 @@ pub enum Metric {
     RecoveryMax,
     /// Confirms per second in the slowest whole second of the load.
     ThroughputMin,
-    /// The most that any node had on its disk: its log, with its snapshots.
+    /// The peak disk usage of any node, including log and snapshots.
     DiskMax,
-    /// The most bytes of messages that any node held in memory.
+    /// The peak number of message bytes in the memory of any node.
     MemoryMax,
-    /// The most messages that any queue held, those with consumers among them.
+    /// The peak number of messages in any queue, including unacked deliveries.
     QueueDepthMax,
 }
 
@@ -162,7 +162,7 @@ impl Metric {
         Self::ALL.into_iter().find(|metric| metric.name() == name)
     }
 
-    /// A limit as one writes it.
+    /// Returns an example limit for this metric, in scenario syntax.
     pub fn example(self) -> &'static str {
         match self {
             Self::ThroughputMin => "> 100",
@@ -173,7 +173,7 @@ impl Metric {
     }
 }
 
-/// How the measured value must stand to the limit.
+/// The operator that compares a measured value with its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     Less,
@@ -184,7 +184,7 @@ pub enum Comparison {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Limit {
-    /// For every metric of time.
+    /// The limit for metrics that are durations.
     Time(Duration),
     /// For [`Metric::ThroughputMin`].
     PerSecond(f64),
@@ -195,7 +195,7 @@ pub enum Limit {
 }
 
 impl Comparison {
-    /// Whether `measured` keeps to `limit`; both in the same unit.
+    /// Returns whether `measured` satisfies `limit`. Both must have the same unit.
     pub fn holds<T: PartialOrd>(self, measured: T, limit: T) -> bool {
         match self {
             Self::Less => measured < limit,

@@ -1,8 +1,7 @@
-//! The shape of a scenario file, as serde reads it and as the JSON schema shows it.
+//! The serde types of a scenario file, from which the JSON schema is derived.
 //!
-//! Every value keeps its place in the file, and every key may be missing here: what must be there is said by the
-//! schema (`required`), which [`super::shape`] enforces before anything is read. Doc comments below are what editors
-//! show to those who write scenarios.
+//! Every value keeps its source span. Every key is optional in these types: the schema lists the `required` keys, and
+//! [`super::shape`] enforces them before deserialization. Editors show the doc comments below to scenario authors.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +16,7 @@ use super::{
     values::{At, DurationRangeText, DurationText, Field, Name, SizeRangeText, SizeText, TargetText, names},
 };
 
-/// A scenario: a cluster, its load, what is done to it, and what must hold all the same.
+/// A scenario: a cluster, a workload, the faults to inject, and the pass criteria.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["version", "name", "run", "cluster"]))]
@@ -25,15 +24,15 @@ pub(super) struct File {
     /// The version of this format: 1.
     #[schemars(extend("examples" = [1]))]
     pub(super) version: Field<u32>,
-    /// Letters, digits, `-`, `_` and `.`; reports and folders carry it.
+    /// The scenario's name, used in reports and folder names. May contain letters, digits, `-`, `_` and `.`.
     pub(super) name: Field<String>,
-    /// What the scenario shows, in a sentence.
+    /// A one-sentence description of the scenario.
     pub(super) description: Field<String>,
     pub(super) tags: Vec<At<String>>,
-    /// A planted bug to switch on in every node. For scenarios that prove that a checker can fail.
+    /// A planted bug to enable on every node, to prove that a checker can fail.
     pub(super) sabotage: Field<Name<names::SabotageName>>,
-    /// A planted bug of the kind that the scenario is about. `ferret run --sabotage matching` switches it on, and the
-    /// run must then fail.
+    /// A planted bug that this scenario should detect. `ferret run --sabotage matching` enables it, and the run must
+    /// then fail.
     pub(super) matching_sabotage: Field<Name<names::SabotageName>>,
     pub(super) run: RunTable,
     pub(super) cluster: ClusterTable,
@@ -46,65 +45,67 @@ pub(super) struct File {
     pub(super) subscribers: Vec<At<SubscribersTable>>,
     pub(super) admins: Vec<At<AdminsTable>>,
     pub(super) timeline: TimelineTable,
-    /// Faults that each seed draws for itself, besides the timeline's own.
+    /// Random faults that are generated from each seed, in addition to the timeline.
     pub(super) swarm: Field<SwarmTable>,
     pub(super) expect: ExpectTable,
-    /// What this file reproduces. Written by `ferret shrink`, read by `ferret replay`; it changes nothing in a run.
+    /// The failure that this file reproduces. Written by `ferret shrink` and read by `ferret replay`. It does not
+    /// affect the run.
     pub(super) repro: Field<ReproTable>,
 }
 
-/// What a reproducer must show again.
+/// The failure that a reproducer must reproduce.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["violates", "trace"]))]
 pub(super) struct ReproTable {
-    /// An invariant, or `panic` for an assertion of the broker's own.
+    /// The violated invariant, or `panic` for a failed assertion in the broker.
     pub(super) violates: Field<Name<names::InvariantOrPanic>>,
-    /// The trace hash of the run that showed it.
+    /// The trace hash of the failing run.
     pub(super) trace: Field<String>,
-    /// Which build of Ferret that was.
+    /// The Ferret build that produced the failing run.
     pub(super) build: Field<String>,
     /// The command that found the failure first.
     pub(super) found_by: Field<String>,
-    /// A hash of this file, but for its blank lines, its comments and this line. Shows whether it was edited.
+    /// A hash of this file, used to detect edits. Blank lines, comments and this line are excluded.
     pub(super) text_hash: Field<String>,
 }
 
-/// How long, how often, and in which weather.
+/// Run settings: duration, seeds, and baseline network and disk behavior.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["duration"]))]
 pub(super) struct RunTable {
-    /// Clients publish for this long, in virtual time. Then faults heal, the queues are drained, the run is judged.
+    /// How long clients publish, in virtual time. Ferret then heals all faults, drains the queues and checks the run.
     pub(super) duration: Field<DurationText>,
-    /// The most that the final drain may take. Default 20s.
+    /// The timeout for the final drain. Default 20s.
     pub(super) drain: Field<DurationText>,
     /// The seeds to run with, unless the command line names others. Default: seed 1 only.
     pub(super) seeds: Field<SeedsTable>,
-    /// The step of virtual time, 100us to 100ms. Smaller is finer and slower. Default 1ms.
+    /// The resolution of virtual time, 100us to 100ms. A smaller tick is more precise but slower. Default 1ms.
     pub(super) tick: Field<DurationText>,
     /// The client library of the workload. Default native.
     pub(super) client: Field<Name<names::ClientName>>,
     pub(super) net: NetTable,
     pub(super) disk: DiskTable,
-    /// How often Warren takes rare but legal turns (syncs held, messages lost, late or twice, logs compacted early,
-    /// live nodes given up): a factor to the usual frequency, 0 to 20. Default 0, never.
+    /// A multiplier, 0 to 20, for the probability of Warren's chaos points. They trigger rare but legal behavior:
+    /// delayed fsyncs, lost, late or duplicate messages, early compaction, and live nodes treated as failed. Default 0
+    /// (disabled).
     #[schemars(range(min = 0, max = 20))]
     pub(super) chaos: Field<f64>,
-    /// After the last fault is healed, the time within which all must be well. Default 15s.
+    /// The time within which the cluster must recover after the last fault is healed. Default 15s.
     pub(super) liveness: Field<DurationText>,
-    /// A publish without an answer for this long has an unknown outcome. Default 10s.
+    /// How long a publisher waits for a confirm before it records the outcome as unknown. Default 10s.
     pub(super) publish_timeout: Field<DurationText>,
 }
 
-/// The seeds `from`, `from + 1`, …, `count` of them.
+/// A range of `count` consecutive seeds that starts at `from`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct SeedsTable {
     /// The first seed. Default 1.
     #[schemars(range(min = 0))]
     pub(super) from: Field<u64>,
-    /// How many. Default 1.
+    /// The number of seeds. Default 1.
     #[schemars(range(min = 1, max = 1_000_000))]
     pub(super) count: Field<u64>,
 }
@@ -113,7 +114,7 @@ pub(super) struct SeedsTable {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct NetTable {
-    /// One way, per datagram. Default 1ms..5ms.
+    /// The one-way latency of each datagram. Default 1ms..5ms.
     pub(super) latency: Field<DurationRangeText>,
     /// Probability that a datagram is lost. Default 0.
     #[schemars(range(min = 0, max = 0.9))]
@@ -123,17 +124,17 @@ pub(super) struct NetTable {
     pub(super) duplicate: Field<f64>,
 }
 
-/// The nodes' disks while nothing is wrong with them.
+/// The behavior of each node's disk when no fault is active.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct DiskTable {
-    /// How long a sync takes. Default 1ms..3ms.
+    /// The duration of an fsync. Default 1ms..3ms.
     pub(super) sync: Field<DurationRangeText>,
-    /// The sector size, 512B to 4KiB, a power of two. What a disk is writing when its power fails is lost by whole
-    /// sectors, with what had been synced there before. Default 4KiB.
+    /// The sector size, a power of two from 512B to 4KiB. A power loss during a write destroys whole sectors, including
+    /// data that was synced to them earlier. Default 4KiB.
     pub(super) sector: Field<SizeText>,
-    /// What each disk holds, at least 16MiB. Publishers have to wait while less than a quarter is left. Default: more
-    /// than any run writes.
+    /// The capacity of each disk, at least 16MiB. Publishers are blocked while less than a quarter is free. Default:
+    /// unlimited.
     pub(super) size: Field<SizeText>,
 }
 
@@ -141,35 +142,41 @@ pub(super) struct DiskTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["nodes"]))]
 pub(super) struct ClusterTable {
-    /// Broker nodes, called n1, n2, ….
+    /// The number of broker nodes. They are named n1, n2, ….
     #[schemars(range(min = 1, max = 7))]
     pub(super) nodes: Field<u64>,
-    /// Nodes beyond those, which wait for a step `add-member`. Default 0.
+    /// The number of extra nodes that an `add-member` step can add. Default 0.
     #[schemars(range(min = 0, max = 4))]
     pub(super) spares: Field<u64>,
-    /// The older Warren that the nodes begin with, by its commit. A `rolling-restart` brings them up to today's. Only
-    /// the program `ferret-upgrades` has one: 4a93df2. Default: all are of today.
+    /// The commit of an older Warren version that the nodes start with. A `rolling-restart` upgrades them to the
+    /// current version. Only the `ferret-upgrades` program includes an older version: 4a93df2. Default: the current
+    /// version.
     #[schemars(extend("examples" = ["4a93df2"]))]
     pub(super) from: Field<String>,
-    /// Log entries after which a queue's log is cut behind a snapshot. Default 4096.
+    /// The number of log entries after which a queue takes a snapshot and compacts its log. Default 4096.
     #[schemars(range(min = 16, max = 1_000_000))]
     pub(super) compact_after: Field<u64>,
-    /// Bytes that may wait for a queue at a node; beyond that the node stops the queue's publishers and says so
-    /// (`connection.blocked`), until half of it is left. Default 8MiB.
+    /// The limit on pending publishes for a queue on a node, in bytes. Above it, the node blocks the queue's publishers
+    /// (`connection.blocked`) until the backlog falls to half. Default 8MiB.
     pub(super) backlog: Field<SizeText>,
-    /// What messages may take of each Warren node's memory (`warren serve --memory`), 1MiB or more. At half of it
-    /// queues move to disk; beyond it publishers have to wait. Default: no limit.
+    /// The memory limit for messages on each Warren node (`warren serve --memory`), at least 1MiB. At half the limit,
+    /// queues page to disk. Above the limit, publishers are blocked. Default: no limit.
     pub(super) memory: Field<SizeText>,
-    /// How long a client may keep a message that it neither acks nor gives back, up to 24h; then the broker closes its
-    /// channel (`consumer_timeout`). 0s is for ever. Default 30min.
+    /// How long a delivery may stay unsettled before the broker closes the channel (`consumer_timeout`), up to 24h. 0s
+    /// disables the timeout. Default 30min.
     pub(super) consumer_timeout: Field<DurationText>,
-    /// A file of definitions (JSON), as RabbitMQ and Warren export them. The queues and exchanges that this scenario
-    /// names are as they stand there, with all that their messages can reach. A path from this file's folder.
+    /// The path of a JSON definitions file exported by RabbitMQ or Warren, relative to this file's folder. Ferret
+    /// imports the queues and exchanges that the scenario uses, and all those reachable from them. With an application
+    /// or `--serve`, `ferret live` imports the whole file into the cluster that it starts.
     #[schemars(extend("examples" = ["broker.json"]))]
     pub(super) definitions: Field<String>,
-    /// The virtual host of the definitions. Default: `/`, or the only one that has queues.
+    /// The virtual host to use from the definitions. Default: the one that has the most of the scenario's queues and
+    /// exchanges, and `/` in a tie.
     pub(super) vhost: Field<String>,
-    /// The file of definitions that was written into this text. Ferret writes it; it changes nothing in a run.
+    /// The path of the definitions file, relative to this file's folder. Ferret replaces `definitions` with this key
+    /// when it copies the queues and exchanges into the scenario. With an application or `--serve`, `ferret live` reads
+    /// the file again and imports all of it into the cluster that it starts, so the file must still exist. Nothing is
+    /// imported with `--broker URL`. Runs with built-in clients do not read the file.
     pub(super) defined_by: Field<String>,
     /// Lines for the rabbitmq.conf of `ferret live --broker rabbitmq`. They go before Ferret's own. Default: none.
     #[schemars(extend("examples" = ["net_ticktime = 10"]))]
@@ -181,38 +188,41 @@ pub(super) struct ClusterTable {
 #[schemars(extend("required" = ["name"]))]
 pub(super) struct QueueTable {
     pub(super) name: Field<String>,
-    /// How RabbitMQ keeps the queue: replicated by Raft (quorum), on one node (classic), or on one node with mirrors on
-    /// all others (mirrored). Warren replicates all of them by Raft. Default quorum.
+    /// The RabbitMQ queue type: replicated by Raft (quorum), stored on one node (classic), or mirrored to all nodes
+    /// (mirrored). Warren replicates all types by Raft. Default quorum.
     #[serde(rename = "type")]
     pub(super) kind: Field<Name<names::QueueTypeName>>,
     /// Voting replicas. Default: 3, or all nodes if there are fewer.
     #[schemars(range(min = 1, max = 7))]
     pub(super) group_size: Field<u64>,
-    /// Messages are given up after this time (`x-message-ttl`), 10ms to 1h. Default: never.
+    /// The time after which messages expire (`x-message-ttl`), 10ms to 1h. Default: never.
     pub(super) ttl: Field<DurationText>,
-    /// How many messages may be ready (`x-max-length`). Default: no limit.
+    /// The maximum number of ready messages (`x-max-length`). Default: no limit.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) max_length: Field<u64>,
-    /// How many bytes of messages may be ready (`x-max-length-bytes`). Default: no limit.
+    /// The maximum total size of ready messages (`x-max-length-bytes`). Default: no limit.
     pub(super) max_length_bytes: Field<SizeText>,
-    /// What becomes of a message too many (`x-overflow`): the oldest one is given up, or the new one refused, or
-    /// refused and dead-lettered. Default drop-head.
+    /// The behavior of a full queue (`x-overflow`): drop the oldest message, reject the new message, or reject and
+    /// dead-letter it. Default drop-head.
     pub(super) overflow: Field<Name<names::OverflowName>>,
-    /// How often a message may be put back until it is given up (`x-delivery-limit`). Default: no limit.
+    /// How many times a message may be requeued before it is dropped or dead-lettered (`x-delivery-limit`). Default: no
+    /// limit.
     #[schemars(range(min = 0, max = 1_000_000))]
     pub(super) delivery_limit: Field<u32>,
-    /// The queue that gets what this one gives up, and what consumers reject (`x-dead-letter-exchange`). Default: none.
+    /// The queue that receives messages that expire, exceed a limit or are rejected (`x-dead-letter-exchange`).
+    /// Default: none.
     pub(super) dead_letters: Field<String>,
-    /// The exchange that gets it instead (`x-dead-letter-exchange`), one of `[[exchanges]]`; it must lead to one queue.
+    /// The exchange that receives dead letters (`x-dead-letter-exchange`), as an alternative to `dead-letters`. It must
+    /// be one of `[[exchanges]]` and route to a queue.
     pub(super) dead_letter_exchange: Field<String>,
-    /// The routing key for that exchange (`x-dead-letter-routing-key`). Default: the message's own.
+    /// The routing key of dead letters (`x-dead-letter-routing-key`). Default: the message's original key.
     pub(super) dead_letter_key: Field<String>,
-    /// The highest priority that messages can have (`x-max-priority`). Default 0, all are equal.
+    /// The highest message priority (`x-max-priority`). Default 0 (no priorities).
     #[schemars(range(min = 0, max = 255))]
     pub(super) priorities: Field<u32>,
     /// Whether one consumer is served at a time (`x-single-active-consumer`). Default false.
     pub(super) single_active: Field<bool>,
-    /// Whether a policy of the broker says what becomes of messages, and not the queue's declaration. Default false.
+    /// Whether the TTL, limits and dead-lettering are set by a broker policy instead of queue arguments. Default false.
     pub(super) by_policy: Field<bool>,
 }
 
@@ -222,34 +232,35 @@ pub(super) struct QueueTable {
 #[schemars(extend("required" = ["name"]))]
 pub(super) struct ExchangeTable {
     pub(super) name: Field<String>,
-    /// What decides where a message goes: its routing key, a pattern for that, its headers, or nothing (fanout).
-    /// Default direct.
+    /// The exchange type. It routes by exact key (direct), by key pattern (topic), by headers, or to all bindings
+    /// (fanout). Default direct.
     #[serde(rename = "type")]
     pub(super) kind: Field<Name<names::ExchangeTypeName>>,
-    /// Whether it keeps messages for as long as their publishers' `delay` says (`x-delayed-message`). Default false.
+    /// Whether the exchange holds each message for the publisher's `delay` before routing it (`x-delayed-message`).
+    /// Default false.
     pub(super) delayed: Field<bool>,
-    /// Whether only other exchanges can send to it, and no client. Default false.
+    /// Whether the exchange accepts messages only from other exchanges, not from clients. Default false.
     pub(super) internal: Field<bool>,
-    /// The exchange that gets what none of the bindings takes (`alternate-exchange`); it stands further up. Default:
-    /// none.
+    /// The exchange that receives messages that match no binding (`alternate-exchange`). It must be defined earlier in
+    /// the file. Default: none.
     pub(super) alternate: Field<String>,
     /// The queues that are bound from the start, each with its own name as the key. Default: none.
     pub(super) queues: Vec<At<String>>,
-    /// Further bindings from the start, with keys or headers. Default: none.
+    /// Additional initial bindings, with routing keys or headers. Default: none.
     pub(super) bindings: Vec<At<BindingTable>>,
 }
 
-/// A way from an exchange to a queue, or to another exchange.
+/// A binding from an exchange to a queue or to another exchange.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct BindingTable {
     pub(super) queue: Field<String>,
-    /// In place of the queue: one of `[[exchanges]]` that stands further up.
+    /// The destination exchange, as an alternative to `queue`. It must be defined earlier in `[[exchanges]]`.
     pub(super) exchange: Field<String>,
-    /// The routing key, or for a topic exchange a pattern: `*` stands for one word, `#` for any number. Default: the
-    /// queue's name; to another exchange, all messages of a topic exchange.
+    /// The binding key. In a topic exchange, `*` matches one word and `#` any number of words. Default: the queue's
+    /// name, or `#` from a topic exchange to another exchange.
     pub(super) key: Field<String>,
-    /// What a headers exchange looks for in a message.
+    /// The headers that a message must have to match, for a headers exchange.
     pub(super) headers: BTreeMap<String, String>,
     /// Whether a message needs all of the headers, or any one of them. Default all.
     #[serde(rename = "match")]
@@ -266,7 +277,7 @@ pub(super) struct PublishersTable {
     /// How many clients. Default 1.
     #[schemars(range(min = 1, max = 1000))]
     pub(super) count: Field<u32>,
-    /// The queue that is published to. Through an exchange, others may get the messages as well.
+    /// The destination queue. With `exchange`, other queues may receive the messages too.
     pub(super) queue: Field<String>,
     /// An exchange of `[[exchanges]]`. Default: the default exchange, which routes to `queue`.
     pub(super) exchange: Field<String>,
@@ -274,46 +285,47 @@ pub(super) struct PublishersTable {
     pub(super) key: Field<String>,
     /// Headers of the messages, for a headers exchange.
     pub(super) headers: BTreeMap<String, String>,
-    /// How long messages live, 10ms to 1h (`expiration`). Default: as long as their queue lets them.
+    /// The per-message TTL (`expiration`), 10ms to 1h. Default: only the queue's TTL applies.
     pub(super) expires: Field<DurationText>,
-    /// How long a `delayed` exchange keeps messages before it routes them (`x-delay`); shorter than the final drain.
+    /// How long a `delayed` exchange holds each message before routing it (`x-delay`). Must be shorter than `drain`.
     pub(super) delay: Field<DurationText>,
     /// Whether messages carry properties and headers, which must arrive as they were sent. Default false.
     pub(super) properties: Field<bool>,
-    /// The priority of their messages, for queues with `priorities`. Default 0.
+    /// The message priority, for queues with `priorities`. Default 0.
     #[schemars(range(min = 0, max = 255))]
     pub(super) priority: Field<u32>,
-    /// Whether a message that no queue takes comes back. Otherwise it is confirmed and dropped. Default true.
+    /// Whether the broker returns unroutable messages. Otherwise it confirms and drops them. Default true.
     pub(super) mandatory: Field<bool>,
-    /// Whether each client declares the queue whenever it opens a channel. If not, the queue was declared at the start,
-    /// by a client of the harness. Default true.
+    /// Whether each client declares the queue whenever it opens a channel. Otherwise Ferret declares it once at the
+    /// start. Default true.
     pub(super) declare: Field<bool>,
-    /// Publisher confirms. Default true.
+    /// Whether to use publisher confirms. Default true.
     pub(super) confirms: Field<bool>,
-    /// In place of confirms, each message is a transaction, behind one that is rolled back. Default false.
+    /// Whether to publish each message in a transaction instead of using confirms. A rolled-back transaction precedes
+    /// each commit. Default false.
     pub(super) transactions: Field<bool>,
     /// Whether the routing key is in a `BCC` header, which no consumer may see. Default false.
     pub(super) bcc: Field<bool>,
-    /// How many channels each client's connection has; they share the work. Default 1.
+    /// The number of channels per connection. Publishes are distributed over them. Default 1.
     #[schemars(range(min = 1, max = 100))]
     pub(super) channels: Field<u32>,
-    /// Messages per virtual second, each client.
+    /// Messages per virtual second, per client.
     pub(super) rate: Field<f64>,
-    /// The most messages that each client publishes. Default: no limit but the load's end.
+    /// The maximum number of messages that each client publishes. Default: no limit.
     #[schemars(range(min = 1, max = 1_000_000_000))]
     pub(super) messages: Field<u64>,
     /// Bytes per message, such as `"1KiB"` or `"64B..4KiB"`, from 64B to 16MiB. Default 128B.
     pub(super) body: Field<SizeRangeText>,
-    /// The most publishes without an outcome at a time. Default 100.
+    /// The maximum number of unconfirmed publishes. Default 100.
     #[schemars(range(min = 1, max = 100_000))]
     pub(super) in_flight: Field<u32>,
     /// Whether a publish of unknown outcome is tried again, as a new attempt. Default true.
     pub(super) retry: Field<bool>,
-    /// How long into the load they begin. Default: with it.
+    /// When publishing starts, relative to the start of the load. Default: immediately.
     pub(super) start: Field<DurationText>,
-    /// For how long from then on their rate grows, from a tenth to the whole. Default: not at all.
+    /// The time over which the publish rate ramps up from 10% to 100% of `rate`. Default: no ramp-up.
     pub(super) ramp: Field<DurationText>,
-    /// How long into the load they publish. Default: to its end.
+    /// When publishing stops, relative to the start of the load. Default: at the end of the load.
     pub(super) until: Field<DurationText>,
     /// Which node to connect to: a target, or `"spread"` over all. Default spread.
     pub(super) node: Field<TargetText>,
@@ -330,12 +342,12 @@ pub(super) struct ConsumersTable {
     #[schemars(range(min = 1, max = 1000))]
     pub(super) count: Field<u32>,
     pub(super) queue: Field<String>,
-    /// Whether each client declares the queue whenever it opens a channel. If not, the queue was declared at the start,
-    /// by a client of the harness. Default true.
+    /// Whether each client declares the queue whenever it opens a channel. Otherwise Ferret declares it once at the
+    /// start. Default true.
     pub(super) declare: Field<bool>,
-    /// Default manual.
+    /// The acknowledgement mode. Default manual.
     pub(super) ack: Field<Name<names::AckName>>,
-    /// Unacknowledged deliveries under way to one consumer; 0 is unlimited. Default 50.
+    /// The maximum number of unacked deliveries per consumer. 0 is unlimited. Default 50.
     #[schemars(range(min = 0, max = 65_535))]
     pub(super) prefetch: Field<u32>,
     /// Time from a delivery to its ack: a duration or a range. Default 0s.
@@ -343,22 +355,23 @@ pub(super) struct ConsumersTable {
     /// The fraction of first deliveries that is nacked with requeue. Default 0.
     #[schemars(range(min = 0, max = 1))]
     pub(super) requeue: Field<f64>,
-    /// The fraction of first deliveries that is rejected for good. Default 0.
+    /// The fraction of first deliveries that is rejected without requeue. Default 0.
     #[schemars(range(min = 0, max = 1))]
     pub(super) reject: Field<f64>,
-    /// The fraction of messages that nobody can process: each consumer puts them back, until the queue gives them up.
-    /// Default 0.
+    /// The fraction of poison messages, which consumers requeue until the delivery limit is exceeded. Default 0.
     #[schemars(range(min = 0, max = 1))]
     pub(super) poison: Field<f64>,
-    /// How long into the load they work; what comes later rests in the queue. Default: until the final drain.
+    /// When the consumers stop, relative to the start of the load. Later messages stay in the queue. Default: at the
+    /// final drain.
     pub(super) until: Field<DurationText>,
     /// How many channels each client's connection has, with a consumer on each. Default 1.
     #[schemars(range(min = 1, max = 100))]
     pub(super) channels: Field<u32>,
-    /// Further queues that each channel consumes from. `prefetch` is then one limit for all of them together
-    /// (`basic.qos` with `global`), as workers of Celery have it. Default: none.
+    /// Additional queues that each channel consumes from. They share one `prefetch` limit (`basic.qos` with `global`),
+    /// as in Celery workers. Default: none.
     pub(super) also: Vec<At<String>>,
-    /// While they have credit, no consumer of a lower priority is served (`x-priority`). Default 0.
+    /// The consumer priority (`x-priority`). Lower-priority consumers receive no messages while these consumers have
+    /// prefetch capacity. Default 0.
     #[schemars(range(min = -1000, max = 1000))]
     pub(super) priority: Field<i32>,
     /// How many deliveries are acked at once (`multiple`). Default 1.
@@ -366,20 +379,23 @@ pub(super) struct ConsumersTable {
     pub(super) ack_every: Field<u32>,
     /// A queue to which each message is published, on the same channel, before it is acked.
     pub(super) forward: Field<String>,
-    /// How often they cancel their consumer and consume again: a duration or a range. Default: never.
+    /// The interval at which each client cancels its consumer and subscribes again: a duration or a range. Default:
+    /// never.
     pub(super) cancel_every: Field<DurationRangeText>,
-    /// What they do then with the messages that they hold: `finish` them, or give them all back by one `nack` or by
-    /// `recover`. Default finish.
+    /// How a client handles its unacked deliveries after a cancel: `finish` processing them, or requeue them all with
+    /// one `nack` or with `recover`. Default finish.
     pub(super) on_cancel: Field<Name<names::OnCancelName>>,
-    /// Whether they work on all that they hold at once, so that acks come out of order. Default false.
+    /// Whether deliveries are processed concurrently, so that acks are sent out of order. Default false.
     pub(super) any_order: Field<bool>,
-    /// Whether they reject with `basic.nack` in place of `basic.reject`. Default false.
+    /// Whether to reject with `basic.nack` instead of `basic.reject`. Default false.
     pub(super) reject_by_nack: Field<bool>,
-    /// Whether each settle is a transaction; its opposite is rolled back before it. Default false.
+    /// Whether to settle each delivery in a transaction. The client first sends the opposite settlement and rolls it
+    /// back. Default false.
     pub(super) transactions: Field<bool>,
-    /// How often they end their connection and come again: a duration or a range. Default: never.
+    /// The interval at which each client disconnects and reconnects: a duration or a range. Default: never.
     pub(super) leave_every: Field<DurationRangeText>,
-    /// How they do so: `close` in order, with acks under way, `vanish` without a word, or `either`. Default close.
+    /// How a client disconnects: `close` gracefully with acks in flight, `vanish` without a close handshake, or
+    /// `either`. Default close.
     pub(super) leave: Field<Name<names::LeaveName>>,
     /// Which node to connect to: a target, or `"spread"` over all. Default spread.
     pub(super) node: Field<TargetText>,
@@ -396,22 +412,24 @@ pub(super) struct GettersTable {
     #[schemars(range(min = 1, max = 1000))]
     pub(super) count: Field<u32>,
     pub(super) queue: Field<String>,
-    /// Whether each client declares the queue whenever it opens a channel. If not, the queue was declared at the start,
-    /// by a client of the harness. Default true.
+    /// Whether each client declares the queue whenever it opens a channel. Otherwise Ferret declares it once at the
+    /// start. Default true.
     pub(super) declare: Field<bool>,
-    /// Gets per virtual second, each client.
+    /// `basic.get` calls per virtual second, per client.
     pub(super) rate: Field<f64>,
-    /// Default manual.
+    /// The acknowledgement mode. Default manual.
     pub(super) ack: Field<Name<names::AckName>>,
-    /// How long into the load they work; what comes later rests in the queue. Default: until the final drain.
+    /// When polling stops, relative to the start of the load. Later messages stay in the queue. Default: at the final
+    /// drain.
     pub(super) until: Field<DurationText>,
     /// Which node to connect to: a target, or `"spread"` over all. Default spread.
     pub(super) node: Field<TargetText>,
 }
 
-/// Clients that use a queue of one message as a lock: they take it, hold it for a while, and give it back.
+/// Clients that use a queue with one message as a lock. A client acquires the lock by receiving the message and
+/// releases it by requeuing.
 ///
-/// The harness puts the message into the queue. Nobody but lockers may use that queue.
+/// Ferret publishes the message. Only lockers may use the queue.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["name", "queue"]))]
@@ -422,20 +440,19 @@ pub(super) struct LockersTable {
     #[schemars(range(min = 1, max = 1000))]
     pub(super) count: Field<u32>,
     pub(super) queue: Field<String>,
-    /// With gets, or through a consumer with a prefetch of 1. Default get.
+    /// How to acquire the lock: with `basic.get`, or through a consumer with a prefetch of 1. Default get.
     pub(super) take: Field<Name<names::TakeName>>,
-    /// Time from taking the lock to giving it back: a duration or a range. Default 100ms..500ms.
+    /// How long a client holds the lock: a duration or a range. Default 100ms..500ms.
     pub(super) hold: Field<DurationRangeText>,
-    /// Time from a get that found nothing, or from giving back, to the next get. Default 50ms..200ms.
+    /// The delay before the next `basic.get`, after an empty result or after releasing the lock. Default 50ms..200ms.
     pub(super) retry: Field<DurationRangeText>,
     /// Which node to connect to: a target, or `"spread"` over all. Default spread.
     pub(super) node: Field<TargetText>,
 }
 
-/// Clients that change queues and bindings while others use them.
+/// Clients that change queues and bindings while other clients use them.
 ///
-/// They send their requests one after the other, over and over. When the load ends, they declare the queue and bind it
-/// as at the start.
+/// Each client sends its requests in a loop. When the load ends, it restores the queue and its initial bindings.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["name", "queue", "rate", "requests"]))]
@@ -446,14 +463,14 @@ pub(super) struct AdminsTable {
     #[schemars(range(min = 1, max = 1000))]
     pub(super) count: Field<u32>,
     pub(super) queue: Field<String>,
-    /// The exchange that `bind` and `unbind` are about.
+    /// The exchange that `bind`, `unbind`, `delete-exchange` and `declare-exchange` apply to.
     pub(super) exchange: Field<String>,
-    /// Requests per virtual second, each client.
+    /// Requests per virtual second, per client.
     pub(super) rate: Field<f64>,
-    /// What they ask for, in this order.
+    /// The requests to send, in order.
     #[schemars(length(min = 1))]
     pub(super) requests: Vec<At<Name<names::RequestName>>>,
-    /// How long into the load they ask for changes. Default: to its end.
+    /// When the requests stop, relative to the start of the load. Default: at the end of the load.
     pub(super) until: Field<DurationText>,
     /// Which node to connect to: a target, or `"spread"` over all. Default spread.
     pub(super) node: Field<TargetText>,
@@ -465,43 +482,45 @@ pub(super) struct TimelineTable {
     pub(super) steps: Vec<At<StepTable>>,
 }
 
-/// Which faults are drawn from the seed. Each seed has a random half of them at its disposal. Drawn steps are written
-/// into the record; they may miss, but not all of them.
+/// Settings for random fault generation. Each seed uses a random half of the fault kinds. The generated steps are saved
+/// in the run record. At least one step must have an effect.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct SwarmTable {
-    /// The kinds of fault to draw from. Default: all but `lose-file`, `back-up` and `restore`. `add-member` raises
-    /// `spares` as far as it is needed; `remove-member` leaves three members at least.
+    /// The fault kinds to choose from. Default: all except `lose-file`, `back-up` and `restore`. `add-member` raises
+    /// `spares` as needed. `remove-member` keeps at least three members.
     pub(super) faults: Field<Vec<At<Name<names::SwarmKindName>>>>,
-    /// Kinds of fault that are not drawn.
+    /// The fault kinds to exclude.
     pub(super) without: Vec<At<Name<names::SwarmKindName>>>,
-    /// The most faults per virtual minute; each seed has a number of its own, from a quarter of it up. Default 24.
+    /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate. Default 24.
     #[schemars(range(min = 0.1, max = 600))]
     pub(super) intensity: Field<f64>,
-    /// How long faults last; short ones are as frequent as long ones. Default 100ms..8s.
+    /// The range of fault durations, sampled on a logarithmic scale. Default 100ms..8s.
     #[serde(rename = "for")]
     pub(super) lasts: Field<DurationRangeText>,
-    /// Whether each seed draws how slow and lossy the network is and how slow the disks are. Default true.
+    /// Whether to randomize the baseline network latency, loss and duplication, and the fsync time. Default true.
     pub(super) weather: Field<bool>,
-    /// Whether each seed draws how clients behave, where the file does not say it: who declares, how they publish,
-    /// settle, cancel and leave, and who deletes and purges under them. Default false; true with `--swarm`.
+    /// Whether to randomize the client behavior that the file leaves unset: declaring, publishing, settling,
+    /// cancelling, disconnecting, and concurrent deletes and purges. Default false; true with `--swarm`.
     pub(super) clients: Field<bool>,
-    /// Whether some seeds begin the cluster with fewer nodes, which then grows. Default false; true with `--swarm`.
+    /// Whether some seeds start with a smaller cluster and add nodes during the run. Default false; true with
+    /// `--swarm`.
     pub(super) growth: Field<bool>,
-    /// Whether each seed draws further queues with their clients, the settings that the file leaves out, and faults in
-    /// sequences that build on each other. Default false.
+    /// Whether each seed also generates extra queues with clients, values for unset settings, and sequences of related
+    /// faults. Default false.
     pub(super) combinations: Field<bool>,
 }
 
-/// What a run must show to pass.
+/// The pass criteria of a run.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct ExpectTable {
-    /// What must hold, and must have been checked. `["all"]`, the default: all that this scenario can show.
+    /// The invariants that must hold and must be exercised. Default `["all"]`: every invariant that this scenario can
+    /// exercise.
     pub(super) invariants: Field<Vec<At<Name<names::InvariantOrAll>>>>,
-    /// What must be found violated, exactly. For scenarios with a planted bug.
+    /// The exact set of invariants that must be violated. Used in scenarios with a planted bug.
     pub(super) violated: Vec<At<Name<names::InvariantName>>>,
-    /// What must have happened at least once.
+    /// The events that must occur at least once.
     pub(super) sometimes: Vec<At<Name<names::SometimesName>>>,
     /// Limits by metric, such as `"confirm.p99" = "< 400ms"`.
     #[schemars(schema_with = "thresholds_schema")]
@@ -509,7 +528,7 @@ pub(super) struct ExpectTable {
     /// Turns a finding into a warning, or a warning into a failure: `{ app-poison = "warn", app-drops = "fail" }`.
     #[schemars(schema_with = "findings::schema")]
     findings: BTreeMap<String, At<String>>,
-    /// How many faults must have had an effect, at least, whatever may miss. Default 0.
+    /// The minimum number of faults that must have an effect, regardless of `may-miss`. Default 0.
     #[schemars(range(min = 0))]
     pub(super) effective_faults: Field<u64>,
 }

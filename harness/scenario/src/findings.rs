@@ -154,7 +154,7 @@ mod tests {
         for swarm in ["", "[swarm]", "[swarm]\ncombinations = true"] {
             let text = text(&format!("findings = {{ app-poison = 'warn', app-drops = 'fail' }}\n{swarm}"));
             let mut drawn = Scenario::parse("s", &text).unwrap().drawn_by_swarm(1);
-            // The shrinker does this.
+            // The shrinker resets `expect` in the same way.
             drawn.expect = crate::Expect::default();
             assert_eq!(Scenario::parse("s", &drawn.to_toml()).unwrap().severities(), expected, "{swarm}");
         }

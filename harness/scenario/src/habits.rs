@@ -1,4 +1,4 @@
-//! What consumers do besides taking messages and settling them one by one.
+//! Optional consumer behavior: batched acks, forwarding, transactions, and periodic cancels and reconnects.
 
 use std::{fmt::Write, time::Duration};
 
@@ -10,26 +10,26 @@ use super::{
     values::{DurationRangeText, Field},
 };
 
-/// What consumers do besides taking messages and settling them one by one.
+/// Consumer options beyond receiving messages and settling them one at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Habits {
-    /// So many deliveries are acked at once (`multiple`); 1 acks each by itself.
+    /// The number of deliveries that one ack covers (`multiple`). 1 acks each delivery separately.
     pub ack_every: u32,
-    /// Index into [`Scenario::queues`]: what is received is published there, on the same channel, and acked once that
-    /// is confirmed.
+    /// The queue to which each delivery is republished on the same channel, as an index into [`Scenario::queues`]. The
+    /// delivery is acked after that publish is confirmed.
     pub forward: Option<usize>,
-    /// They cancel their consumer so often, and consume again.
+    /// The interval at which the client cancels its consumer and subscribes again.
     pub cancel_every: Option<Spread<Duration>>,
-    /// They end their connection so often, and come again.
+    /// The interval at which the client disconnects and reconnects.
     pub leave_every: Option<Spread<Duration>>,
     pub leave: Leave,
-    /// Their `x-priority`.
+    /// The consumer priority (`x-priority`).
     pub priority: i32,
-    /// They work on all that they hold at once, and settle each delivery when it is done.
+    /// Whether deliveries are processed concurrently and settled in order of completion.
     pub any_order: bool,
-    /// They reject with `basic.nack`.
+    /// Whether to reject with `basic.nack` instead of `basic.reject`.
     pub nacks: bool,
-    /// Each settle is a transaction.
+    /// Whether each ack, nack or reject is sent in its own transaction.
     pub transactions: bool,
     pub on_cancel: OnCancel,
 }
@@ -54,11 +54,11 @@ impl Default for Habits {
 /// How a client ends its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Leave {
-    /// In order, right behind an ack of all that it has.
+    /// Closes the connection gracefully, right after acking all outstanding deliveries.
     Close,
-    /// Without a word, as if its cable were pulled.
+    /// Drops the connection without a close handshake.
     Vanish,
-    /// Now like this, now like that.
+    /// Uses `Close` for some disconnects and `Vanish` for others.
     Either,
 }
 
@@ -78,14 +78,14 @@ impl Leave {
     }
 }
 
-/// What a client does with the messages that it holds when it has cancelled its consumer.
+/// How a client handles its unacked deliveries after cancelling its consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnCancel {
-    /// It goes on working on them.
+    /// Continues to process the deliveries.
     Finish,
-    /// One `basic.nack` with `multiple` gives them back.
+    /// Requeues the deliveries with one `basic.nack` with `multiple`.
     Nack,
-    /// `basic.recover` does.
+    /// Requeues the deliveries with `basic.recover`.
     Recover,
 }
 
@@ -112,17 +112,22 @@ impl Checker<'_> {
         if let Field(Some(at)) = &table.forward {
             if ack == AckMode::Auto {
                 let help = "write `ack = \"manual\"`, or leave `forward` out".to_owned();
-                let message = "what is acked once it was forwarded cannot be acked when it is sent";
+                let message = "`forward` requires manual acks";
                 self.problems.add(&at.span, message, "the ack mode is auto", Some(help));
             }
             if ack_every > 1 {
                 let help = "leave `ack-every` or `forward` out".to_owned();
-                self.problems.add(&at.span, "what is forwarded is acked one by one", "`ack-every` is more", Some(help));
+                self.problems.add(
+                    &at.span,
+                    "forwarded messages must be acked one at a time",
+                    "`ack-every` is greater than 1",
+                    Some(help),
+                );
             }
         }
         if let (Field(Some(at)), true) = (&table.leave, table.leave_every.0.is_none()) {
             let help = "add `leave-every = \"5s\"`, or leave `leave` out".to_owned();
-            self.problems.add(&at.span, "these clients never leave", "how often?", Some(help));
+            self.problems.add(&at.span, "`leave` requires `leave-every`", "no interval is set", Some(help));
         }
         let habits = Habits {
             any_order: table.any_order.or(false),
@@ -140,7 +145,7 @@ impl Checker<'_> {
         habits
     }
 
-    /// Reports ways to settle that another key leaves no room for.
+    /// Reports consumer options that conflict with another option or have no effect.
     fn go_together(&mut self, table: &ConsumersTable, habits: &Habits, ack: AckMode) {
         let (auto, forwards) = ((ack == AckMode::Auto, "ack = \"auto\""), (habits.forward.is_some(), "forward"));
         let gives_back = span(&table.on_cancel).filter(|_| habits.on_cancel != OnCancel::Finish);
@@ -155,38 +160,38 @@ impl Checker<'_> {
                 continue;
             };
             let help = Some("leave one of the two out".to_owned());
-            self.problems.add(span, format!("`{key}` does not go with `{other}`"), "the same clients have both", help);
+            self.problems.add(span, format!("`{key}` cannot be combined with `{other}`"), "this group sets both", help);
         }
         let varies = table.work.0.as_ref().is_some_and(|work| work.value.as_ref().contains(".."));
         if let (Some(span), false) = (span(&table.any_order).filter(|_| habits.any_order), varies) {
             let help = "add a range such as `work = \"5ms..50ms\"`, or leave `any-order` out".to_owned();
-            self.problems.add(span, "these clients settle in order all the same", "all work takes as long", Some(help));
+            self.problems.add(span, "`any-order` has no effect", "`work` is the same for every delivery", Some(help));
         }
         if let (Some(span), false) = (span(&table.reject_by_nack).filter(|_| habits.nacks), table.reject.or(0.0) > 0.0)
         {
             let help = "add `reject = 0.1`, or leave `reject-by-nack` out".to_owned();
-            self.problems.add(span, "these clients never reject", "which share?", Some(help));
+            self.problems.add(span, "`reject-by-nack` requires `reject`", "`reject` is 0", Some(help));
         }
         if let (Some(span), None) = (gives_back, habits.cancel_every) {
             let help = "add `cancel-every = \"5s\"`, or leave `on-cancel` out".to_owned();
-            self.problems.add(span, "these clients never cancel", "how often?", Some(help));
+            self.problems.add(span, "`on-cancel` requires `cancel-every`", "no interval is set", Some(help));
         }
     }
 
-    /// The queues that a group consumes from besides its own.
+    /// Validates `also` and returns the indices of the additional queues that the group consumes from.
     pub(super) fn also(&mut self, table: &ConsumersTable, ack: AckMode, queues: &[&str]) -> Vec<usize> {
         let own = table.queue.0.as_ref().map(|at| &at.value);
         let mut known: Vec<&String> = own.into_iter().collect();
         for at in &table.also {
             if known.contains(&&at.value) {
-                let message = format!("they consume from `{}` already", at.value);
-                self.problems.add(&at.span, message, "once is enough", Some("leave it out here".to_owned()));
+                let message = format!("this group already consumes from `{}`", at.value);
+                self.problems.add(&at.span, message, "duplicate queue", Some("leave it out here".to_owned()));
             }
             known.push(&at.value);
         }
         if let (AckMode::Auto, Some(at)) = (ack, table.also.first()) {
             let help = "write `ack = \"manual\"`, or leave `also` out".to_owned();
-            let message = "without acks there is no prefetch that several queues could share";
+            let message = "`also` requires manual acks, because the queues share a prefetch limit";
             self.problems.add(&at.span, message, "the ack mode is auto", Some(help));
         }
         table.also.iter().map(|at| self.queue(&Field(Some(at.clone())), queues)).collect()

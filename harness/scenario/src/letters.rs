@@ -1,7 +1,7 @@
-//! Where the dead letters of a queue go: straight to another one, or through an exchange.
+//! Determines the destinations of each queue's dead letters: another queue, or the queues bound to an exchange.
 //!
-//! Through an exchange, that depends on the keys and headers that messages have when their queue gives them up. If all
-//! of them lead to one other queue, checkers can follow each message there; else they know where it may be.
+//! Routing through an exchange depends on the keys and headers of the dead-lettered messages. If all of them route to
+//! one queue, the checkers can track each message there. Otherwise the checkers know only the possible destinations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use super::{
 type Sent = (String, BTreeMap<String, String>);
 
 impl Checker<'_> {
-    /// Fills in to which queues the dead letters of each one go. With `as_defined` they may also get lost, as they do
-    /// on the broker that the definitions are from.
+    /// Sets the dead-letter destinations of every queue. If the topology was `imported` from definitions, unroutable
+    /// dead letters are allowed, as on the original broker.
     pub(super) fn letters(&mut self, tables: &[At<QueueTable>], scenario: &mut Scenario, as_defined: bool) {
         let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -32,12 +32,17 @@ impl Checker<'_> {
             exchanges[index] = self.exchange_named(&table.dead_letter_exchange, &scenario.exchanges);
             if let (Field(Some(at)), Some(_)) = (&table.dead_letter_exchange, &table.dead_letters.0) {
                 let help = "leave one of them out".to_owned();
-                let message = "dead letters go to a queue or to an exchange";
+                let message = "`dead-letter-exchange` cannot be combined with `dead-letters`";
                 self.problems.add(&at.span, message, "`dead-letters` names a queue", Some(help));
             }
             if let (Field(Some(at)), None) = (&table.dead_letter_key, &table.dead_letter_exchange.0) {
                 let help = "add `dead-letter-exchange` with the name of one of the `[[exchanges]]`".to_owned();
-                self.problems.add(&at.span, "no exchange looks at this key", "dead letters go to none", Some(help));
+                self.problems.add(
+                    &at.span,
+                    "`dead-letter-key` requires `dead-letter-exchange`",
+                    "this key is unused",
+                    Some(help),
+                );
             }
         }
         let arriving = scenario.arriving(&exchanges);
@@ -49,12 +54,12 @@ impl Checker<'_> {
                 (to.is_empty(), as_defined, self.needs_clients, &tables[queue].value.dead_letter_exchange)
             {
                 let label = format!(
-                    "`{}` leads nothing with the key `{}` to a queue",
+                    "`{}` does not route the key `{}` to any queue",
                     at.value,
                     lost.as_deref().unwrap_or_default()
                 );
-                let help = "add a binding there, or `dead-letter-key`".to_owned();
-                let message = format!("what `{}` gives up would be lost", names[queue]);
+                let help = "add a matching binding to the exchange, or set `dead-letter-key`".to_owned();
+                let message = format!("dead letters of `{}` would be lost", names[queue]);
                 self.problems.add(&at.span, message, label, Some(help));
             }
             let rules = &mut scenario.queues[queue].rules;
@@ -69,7 +74,7 @@ impl Checker<'_> {
                 && (queue.rules.drop_unseen() || delivery_limit.is_some())
             {
                 let help = "name another queue".to_owned();
-                let message = "what this queue gives up would go round in circles, so the broker drops it";
+                let message = "the broker drops messages in this dead-letter cycle";
                 self.problems.add(&at.span, message, "this is the queue itself", Some(help));
             }
         }
@@ -77,7 +82,7 @@ impl Checker<'_> {
 }
 
 impl Scenario {
-    /// What queues give up and nobody gets, although they say where to: a sentence for each such queue.
+    /// Returns one warning for each queue whose dead-letter exchange cannot route some of its dead letters.
     pub fn lost_letters(&self) -> Vec<String> {
         let exchanges = self.letter_exchanges();
         let arriving = if exchanges.iter().any(Option::is_some) { self.arriving(&exchanges) } else { Vec::new() };
@@ -86,7 +91,9 @@ impl Scenario {
             let exchange = (*exchange)?;
             let key = self.reached(queue, exchange, arriving).1?;
             let (queue, exchange) = (&self.queues[queue].name, &self.exchanges[exchange].name);
-            Some(format!("what `{queue}` gives up is lost: `{exchange}` leads nothing with the key `{key}` to a queue"))
+            Some(format!(
+                "dead letters of `{queue}` are lost: `{exchange}` does not route the key `{key}` to any queue"
+            ))
         });
         lost.collect()
     }
@@ -106,7 +113,8 @@ impl Scenario {
         self.queues.iter().map(|queue| queue.rules.letter_exchange.as_ref().and_then(named)).collect()
     }
 
-    /// Where an exchange takes the dead letters of a queue, and the key of some that it takes nowhere.
+    /// Returns the queues to which `exchange` routes the dead letters of `queue`, and one unroutable key if there is
+    /// any.
     fn reached(&self, queue: usize, exchange: usize, arriving: &BTreeSet<Sent>) -> (BTreeSet<QueueId>, Option<String>) {
         let unnamed = BTreeSet::from([(self.queues[queue].name.clone(), BTreeMap::new())]);
         let (mut to, mut lost) = (BTreeSet::new(), None);
@@ -125,7 +133,7 @@ impl Scenario {
         (0..self.queues.len()).filter(|queue| !published[*queue].is_empty()).collect()
     }
 
-    /// What clients send to each queue.
+    /// Returns, for each queue, the routing keys and headers of the messages that clients publish to it.
     fn arriving_from_clients(&self) -> Vec<BTreeSet<Sent>> {
         let mut arriving = vec![BTreeSet::new(); self.queues.len()];
         let straight = |queue: usize| (self.queues[queue].name.clone(), BTreeMap::new());
@@ -147,8 +155,8 @@ impl Scenario {
         arriving
     }
 
-    /// What comes to each queue, from clients and from other queues: those that have one of `exchanges` send their dead
-    /// letters there.
+    /// Returns, for each queue, the routing keys and headers of all incoming messages, including dead letters.
+    /// `exchanges` holds each queue's dead-letter exchange.
     fn arriving(&self, exchanges: &[Option<usize>]) -> Vec<BTreeSet<Sent>> {
         let mut arriving = self.arriving_from_clients();
         let mut left: Vec<usize> = (0..self.queues.len()).collect();

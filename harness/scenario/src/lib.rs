@@ -1,9 +1,11 @@
-//! The scenario file: parse, check, schema, draw from ranges.
+//! Scenario files: parsing, validation, the JSON schema and timeline generation.
 //!
-//! The way of a file: [`shape`] holds it against the JSON schema; [`file`] reads it with serde, its steps as
-//! [`step_table`]s, each of its [`values`] with its place; [`check`] and [`steps`] turn it into a [`Scenario`] or into
-//! [`Problem`]s with their places; [`Scenario::draw`] makes a concrete timeline of it for one seed. A scenario with a
-//! [`swarm`] becomes another one first, with that seed's faults in it.
+//! A file passes through these stages:
+//! 1. [`shape`] validates it against the JSON schema.
+//! 2. [`file`] and [`step_table`] deserialize it into [`values`] with source spans.
+//! 3. [`check`] and [`steps`] produce a [`Scenario`] or a list of [`Problem`]s.
+//! 4. If the scenario has a [`swarm`], the seed's random faults are added.
+//! 5. [`Scenario::draw`] produces the concrete timeline for the seed.
 
 mod action;
 mod check;
@@ -64,10 +66,10 @@ pub use text::{budget, bytes_of, limit};
 pub use trigger::{HAPPENINGS, Happening, Repeat, Tally, Trigger};
 pub use values::{At, Field, Name, names};
 
-/// `5s`, `1.5ms`: a duration as scenario files write it.
+/// Parses a duration in scenario syntax, such as `5s` or `1.5ms`.
 ///
 /// # Errors
-/// What is wrong with it, and how to write it.
+/// Returns an error message and a help text.
 pub fn duration(text: &str) -> Result<std::time::Duration, (String, String)> {
     text::duration(text).map_err(|wrong| (wrong.what, wrong.help))
 }
@@ -79,10 +81,11 @@ pub fn schema() -> schemars::Schema {
     schema
 }
 
-/// The shortest body that a scenario may ask for, in bytes: any name that a run comes to has room in it.
+/// The minimum body size in a scenario, in bytes. Any message id of a run fits in it.
 pub const BODY_BYTES_MIN: usize = 64;
 
-/// Whether a file's name is that of a policy, `gate.toml` or `NAME.gate.toml`: it may stand among scenarios.
+/// Returns whether `file` is named like a policy: `gate.toml` or `NAME.gate.toml`. This lets policies share a folder
+/// with scenarios.
 pub fn is_policy(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     name == "gate.toml" || name.ends_with(".gate.toml")

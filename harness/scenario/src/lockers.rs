@@ -1,4 +1,4 @@
-//! Lockers, and the queues that they have for themselves.
+//! Validates `[[lockers]]`: clients that use a dedicated queue as a lock.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -26,7 +26,12 @@ impl Checker<'_> {
             && let Field(Some(at)) = &table.retry
         {
             let help = "write `take = \"get\"`, or leave `retry` out".to_owned();
-            self.problems.add(&at.span, "only gets are tried again", "a consumer waits to be served", Some(help));
+            self.problems.add(
+                &at.span,
+                "`retry` applies only to lockers that use `basic.get`",
+                "a consumer waits to be served",
+                Some(help),
+            );
         }
         Lockers {
             name: self.name(&table.name, "a group of clients"),
@@ -34,13 +39,13 @@ impl Checker<'_> {
             queue: self.queue(&table.queue, queues),
             take: take.unwrap_or(Take::Get),
             hold: self.times(&table.hold, millis(100, 500), (Duration::ZERO, hour)),
-            // A get right after the one before would leave no time for anybody else.
+            // Without a delay between gets, one locker would starve the others.
             retry: self.times(&table.retry, millis(50, 200), (Duration::from_millis(1), hour)),
             node: self.placement(&table.node, roles),
         }
     }
 
-    /// A lock's queue holds one message, and nobody but lockers takes it: anybody else would break the lock.
+    /// Reports other clients that use a lock queue. They would break the lock by adding or removing messages.
     pub(super) fn locks_are_alone(&mut self, file: &File) {
         let lockers = file.lockers.iter().filter_map(|table| table.value.queue.0.as_ref());
         let locks: Vec<_> = lockers.collect();
@@ -59,7 +64,7 @@ impl Checker<'_> {
             .chain(also)
         {
             if let Some(lock) = locks.iter().find(|lock| lock.value == at.value) {
-                let message = format!("`{}` is used as a lock, and by others", at.value);
+                let message = format!("`{}` is a lock queue, so only lockers may use it", at.value);
                 let line = line_of(self.text, lock.span.start);
                 let help = format!("its lockers are in line {line}; give these clients another queue");
                 self.problems.add(&at.span, message, "its one message is the lock", Some(help));

@@ -1,6 +1,6 @@
-//! A scenario that has been checked: every name resolved, every number in range.
+//! The validated scenario model. All names are resolved and all numbers are in range.
 //!
-//! Names of queues are indices into [`Scenario::queues`] from here on; durations are virtual time; bodies are bytes.
+//! Queues are referred to by index into [`Scenario::queues`]. Durations are in virtual time, and sizes are in bytes.
 
 use std::{ops::Range, time::Duration};
 
@@ -15,21 +15,21 @@ pub struct Scenario {
     pub name: String,
     pub description: String,
     pub tags: Vec<String>,
-    /// The file, as it was named on the command line.
+    /// The path of the scenario file, as given on the command line.
     pub path: String,
     /// The file's text.
     pub text: String,
-    /// The planted bug that the scenario itself switches on.
+    /// The planted bug that the scenario enables.
     pub sabotage: Option<Sabotage>,
-    /// A planted bug of the kind that the scenario is about; it is off unless asked for, and the run must find it.
+    /// A planted bug that this scenario must detect. It is enabled only by `--sabotage matching`.
     pub matching_sabotage: Option<Sabotage>,
     pub run: Run,
     pub cluster: Cluster,
-    /// The older Warren that its nodes begin with: see [`ferret_run::Release`].
+    /// The older Warren version that the nodes start with. See [`crate::run::Release`].
     pub from: Option<String>,
     /// Lines for the `rabbitmq.conf` of nodes that run RabbitMQ.
     pub rabbitmq_conf: String,
-    /// At least one.
+    /// Never empty.
     pub queues: Vec<Queue>,
     pub exchanges: Vec<Exchange>,
     pub publishers: Vec<Publishers>,
@@ -38,24 +38,24 @@ pub struct Scenario {
     pub lockers: Vec<Lockers>,
     pub subscribers: Vec<super::Subscribers>,
     pub admins: Vec<Admins>,
-    /// In the order of the file, which need not be that of time: see [`Scenario::draw`].
+    /// The timeline steps in file order. [`Scenario::draw`] sorts them by time.
     pub steps: Vec<Step>,
-    /// What is drawn into the timeline, for each seed anew: see [`Scenario::drawn_by_swarm`].
+    /// The settings for generating random faults from each seed. See [`Scenario::drawn_by_swarm`].
     pub swarm: Option<Swarm>,
     pub expect: Expect,
-    /// What the file reproduces, if it was written for that.
+    /// The expected failure, if the file is a reproducer.
     pub repro: Option<Repro>,
 }
 
 /// The longest name that a scenario, a queue or a group of clients may have.
 pub const NAME_BYTES_MAX: usize = 100;
 
-/// How long, how often, and in which weather.
+/// Run settings: duration, seeds, and baseline network and disk behavior.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Run {
-    /// Clients publish for this long; then faults are healed, the queues are drained, the history is judged.
+    /// How long clients publish. Ferret then heals all faults, drains the queues and checks the history.
     pub duration: Duration,
-    /// The most that the final drain may take.
+    /// The timeout for the final drain.
     pub drain: Duration,
     pub seeds: Seeds,
     /// The resolution of virtual time: how far the simulation steps at once.
@@ -63,11 +63,11 @@ pub struct Run {
     pub client: ClientKind,
     pub net: Net,
     pub disk: DiskSpeed,
-    /// How often Warren's chaos points take their turns: a factor to their likelihoods; 0 is never.
+    /// A multiplier for the probability of Warren's chaos points. 0 disables them.
     pub chaos: f64,
-    /// After the last fault is healed, the time within which all must be well again.
+    /// The time within which the cluster must recover after the last fault is healed.
     pub liveness: Duration,
-    /// A publish without an answer for this long has an unknown outcome.
+    /// How long a publisher waits for a confirm before it records the outcome as unknown.
     pub publish_timeout: Duration,
 }
 
@@ -75,7 +75,7 @@ pub struct Run {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seeds {
     pub from: u64,
-    /// At least 1.
+    /// The number of seeds, at least 1.
     pub count: u64,
 }
 
@@ -85,12 +85,12 @@ impl Seeds {
     }
 }
 
-/// The client library that the workload speaks through.
+/// The AMQP client library that the workload uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
     /// Ferret's own thin client: full speed, recorded at frame level.
     Native,
-    /// The unmodified `lapin` crate, in lock-step.
+    /// The unmodified `lapin` crate, run in lock-step with the simulation.
     Lapin,
 }
 
@@ -112,7 +112,7 @@ impl ClientKind {
 /// The network between any two hosts, per datagram and direction.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Net {
-    /// Drawn for each datagram, so datagrams overtake each other.
+    /// The one-way latency. It is random for each datagram, so datagrams can be reordered.
     pub latency: Spread<Duration>,
     /// Probability that a datagram is lost, 0 to 1.
     pub loss: f64,
@@ -120,27 +120,27 @@ pub struct Net {
     pub duplicate: f64,
 }
 
-/// Every node's disk while nothing is wrong with it.
+/// The behavior of each node's disk when no fault is active.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DiskSpeed {
-    /// How long one sync takes, drawn for each.
+    /// The range from which the duration of each fsync is chosen.
     pub sync: Spread<Duration>,
-    /// Bytes that are lost together when the power fails while they are written: the new and the old.
+    /// The sector size in bytes. A power loss during a write destroys the whole sector, including its old data.
     pub sector: u64,
-    /// Bytes that it holds.
+    /// The capacity in bytes.
     pub size: u64,
 }
 
-/// What a disk holds unless a scenario says so: more than any run writes.
+/// The default disk capacity, which no run can fill.
 pub const BOUNDLESS: u64 = u64::MAX;
 
-/// A node needs its first files, with some to spare.
+/// The minimum disk capacity in bytes: enough for a node's initial files, plus a margin.
 pub const DISK_MIN: u64 = 16 << 20;
 
-/// The sector size of most disks of today, in bytes.
+/// The default sector size in bytes, typical of modern disks.
 pub const SECTOR: u64 = 4096;
 
-/// A closed interval to draw from; a single value has both ends equal.
+/// An inclusive range from which values are chosen at random. A fixed value has `min == max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Spread<T> {
     pub min: T,
@@ -148,39 +148,41 @@ pub struct Spread<T> {
 }
 
 impl<T: Copy> Spread<T> {
-    /// Always `value`.
+    /// Returns a range that contains only `value`.
     pub fn exactly(value: T) -> Self {
         Self { min: value, max: value }
     }
 }
 
-/// The most nodes that can wait to be added.
+/// The maximum number of spare nodes.
 pub const SPARES_MAX: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// 1 to 7. Nodes are called `n1`, `n2`, ….
+    /// The number of initial nodes, 1 to 7. They are named `n1`, `n2`, ….
     pub nodes: u64,
-    /// Nodes beyond those, which do not run and are no members until a step adds them.
+    /// The number of extra nodes that stay stopped until a step adds them to the cluster.
     pub spares: u64,
-    /// Applied entries after which a group's log is cut behind a snapshot; a quarter as many stay for slow followers.
+    /// The number of applied entries after which a Raft group takes a snapshot and compacts its log. A quarter as many
+    /// entries are retained for slow followers.
     pub compact_after: u64,
-    /// Bytes that may wait for a queue at a node before the node stops the queue's publishers.
+    /// The limit on pending publishes for a queue on a node, in bytes. Above it, the node blocks the queue's
+    /// publishers.
     pub backlog: u64,
-    /// Bytes that messages may take of a node's memory before publishers have to wait, if there is a limit.
+    /// The memory limit for messages on each node, in bytes. Above it, publishers are blocked.
     pub memory: Option<u64>,
-    /// How long a client may keep a message before its channel is closed; zero: for ever.
+    /// How long a delivery may stay unsettled before the broker closes the channel. Zero disables the timeout.
     pub consumer_timeout: Duration,
 }
 
-/// The same unless the file says otherwise.
+/// The default of [`Cluster::consumer_timeout`].
 pub const CONSUMER_TIMEOUT: Duration = warren_platform::defaults::CONSUMER_TIMEOUT;
 
-/// The backlog of a cluster whose file names none, in bytes.
+/// The default of [`Cluster::backlog`], in bytes.
 pub const BACKLOG: u64 = warren_platform::defaults::BACKLOG_MAX as u64;
 
 impl Cluster {
-    /// Those that begin the cluster.
+    /// Returns the ids of the initial members, without the spares.
     pub fn node_ids(self) -> impl Iterator<Item = NodeId> {
         (1..=self.nodes).map(NodeId)
     }
@@ -203,7 +205,7 @@ pub struct Queue {
 pub enum QueueKind {
     /// Replicated by Raft.
     Quorum,
-    /// On one node, as RabbitMQ has it. Warren replicates it all the same.
+    /// RabbitMQ stores the queue on one node. Warren still replicates it.
     Classic,
     /// A classic queue that RabbitMQ mirrors to all nodes.
     Mirrored,
@@ -225,16 +227,16 @@ impl QueueKind {
     }
 }
 
-/// Where a client connects to.
+/// Selects the node that a client connects to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// Clients are dealt out over the nodes in turn; after a loss, the next node is tried.
+    /// Assigns clients to nodes round-robin. After losing its connection, a client tries the next node.
     Spread,
-    /// To a node that the target names at the moment of connecting.
+    /// Connects to a node of the target, which is resolved at connection time.
     At(Target),
 }
 
-/// A group of equal publishers.
+/// A group of identically configured publishers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Publishers {
     /// The clients are called `name-1`, `name-2`, ….
@@ -244,48 +246,48 @@ pub struct Publishers {
     pub queue: usize,
     /// Index into [`Scenario::exchanges`]; `None` is the default exchange.
     pub exchange: Option<usize>,
-    /// What the exchange routes their messages by.
+    /// The routing key and headers of the messages.
     pub routing: Routing,
-    /// How long their messages live.
+    /// The per-message TTL.
     pub expires: Option<Duration>,
-    /// How long the exchange is to keep them first.
+    /// How long a delayed exchange holds each message before routing it.
     pub delay: Option<Duration>,
     /// Whether messages carry properties and headers, which must arrive as they were sent.
     pub properties: bool,
-    /// The priority of their messages; those with `properties` have one of their own.
+    /// The message priority. With `properties`, messages get a generated priority instead.
     pub priority: u8,
-    /// Whether what cannot be routed comes back.
+    /// Whether the broker returns unroutable messages.
     pub mandatory: bool,
     /// Whether each client declares the queue whenever it opens a channel.
     pub declare: bool,
     /// Whether publisher confirms are on.
     pub confirms: bool,
-    /// Whether each message is a transaction instead.
+    /// Whether each message is published in a transaction instead of with a confirm.
     pub transactions: bool,
     /// Whether the routing key is in a BCC header.
     pub bcc: bool,
     /// How many channels each client's connection has.
     pub channels: u32,
-    /// Messages per virtual second, each.
+    /// Messages per virtual second, per client.
     pub rate: f64,
-    /// The most messages that each of them publishes, whatever is left of the load; `None` is no limit.
+    /// The maximum number of messages that each client publishes. `None` is unlimited.
     pub messages: Option<u64>,
-    /// Bytes per message, drawn for each.
+    /// The range from which each body size is chosen, in bytes.
     pub body: Spread<u64>,
-    /// The most publishes without an outcome at a time; 1 publishes in lock-step.
+    /// The maximum number of unconfirmed publishes. With 1, the client waits for each confirm.
     pub in_flight: u32,
     /// Whether a publish of unknown outcome is tried again, as a new attempt.
     pub retry: bool,
-    /// So long into the load they begin.
+    /// When publishing starts, relative to the start of the load.
     pub start: Option<Duration>,
-    /// For so long from then on their rate grows, from a tenth to the whole.
+    /// The time over which the publish rate ramps up from 10% to 100% of `rate`.
     pub ramp: Option<Duration>,
-    /// So long into the load they stop; `None`: they work to its end.
+    /// When publishing stops, relative to the start of the load. `None` means at the end of the load.
     pub until: Option<Duration>,
     pub node: Placement,
 }
 
-/// A group of equal consumers.
+/// A group of identically configured consumers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Consumers {
     pub name: String,
@@ -295,28 +297,28 @@ pub struct Consumers {
     /// Whether each client declares the queue whenever it opens a channel.
     pub declare: bool,
     pub ack: AckMode,
-    /// Unacknowledged deliveries that the broker may have under way to one consumer; 0 is unlimited.
+    /// The maximum number of unacked deliveries per consumer. 0 is unlimited.
     pub prefetch: u16,
-    /// Time from a delivery to its ack, drawn for each.
+    /// The processing time between a delivery and its ack, chosen at random for each delivery.
     pub work: Spread<Duration>,
     /// The fraction of first deliveries that is nacked with requeue, 0 to 1.
     pub requeue: f64,
-    /// The fraction of first deliveries that is rejected for good, 0 to 1.
+    /// The fraction of first deliveries that is rejected without requeue, 0 to 1.
     pub reject: f64,
-    /// The fraction of messages that nobody can process: they are put back each time, 0 to 1.
+    /// The fraction of poison messages, which are requeued on every delivery, 0 to 1.
     pub poison: f64,
-    /// So long into the load they stop; `None`: they work until the drain.
+    /// When the consumers stop, relative to the start of the load. `None` means at the final drain.
     pub until: Option<Duration>,
     /// How many channels each client's connection has, with a consumer on each.
     pub channels: u32,
-    /// Indices into [`Scenario::queues`]: each channel consumes from these as well, and `prefetch` is for all of its
-    /// consumers together.
+    /// Additional queues that each channel consumes from, as indices into [`Scenario::queues`]. The channel's consumers
+    /// then share one `prefetch` limit.
     pub also: Vec<usize>,
     pub habits: Habits,
     pub node: Placement,
 }
 
-/// A group of equal clients that poll with `basic.get`.
+/// A group of identically configured clients that poll with `basic.get`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Getters {
     pub name: String,
@@ -325,15 +327,15 @@ pub struct Getters {
     pub queue: usize,
     /// Whether each client declares the queue whenever it opens a channel.
     pub declare: bool,
-    /// Gets per virtual second, each.
+    /// `basic.get` calls per virtual second, per client.
     pub rate: f64,
     pub ack: AckMode,
-    /// So long into the load they stop; `None`: they work until the drain.
+    /// When polling stops, relative to the start of the load. `None` means at the final drain.
     pub until: Option<Duration>,
     pub node: Placement,
 }
 
-/// A group of equal clients that change queues and bindings while others use them.
+/// A group of clients that change queues and bindings while other clients use them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Admins {
     pub name: String,
@@ -342,16 +344,16 @@ pub struct Admins {
     pub queue: usize,
     /// Index into [`Scenario::exchanges`], for requests that bind or unbind.
     pub exchange: Option<usize>,
-    /// Requests per virtual second, each.
+    /// Requests per virtual second, per client.
     pub rate: f64,
-    /// One after the other, over and over. At least one.
+    /// The requests that each client sends in a loop. Never empty.
     pub requests: Vec<Request>,
-    /// So long into the load they ask for changes; `None`: to its end.
+    /// When the requests stop, relative to the start of the load. `None` means at the end of the load.
     pub until: Option<Duration>,
     pub node: Placement,
 }
 
-/// What an admin asks of the broker.
+/// A request that an admin client sends to the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Request {
     Declare,
@@ -362,7 +364,7 @@ pub enum Request {
     Bind,
     Unbind,
     DeleteExchange,
-    /// With all bindings that it had at the start.
+    /// Declares the exchange and restores its initial bindings.
     DeclareExchange,
 }
 
@@ -397,38 +399,38 @@ impl Request {
         Self::ALL.into_iter().find(|request| request.name() == name)
     }
 
-    /// Whether it may take a queue away.
+    /// Returns whether this request can delete a queue.
     pub fn deletes(self) -> bool {
         matches!(self, Self::Delete | Self::DeleteIfEmpty | Self::DeleteIfUnused)
     }
 
-    /// Whether it is about bindings.
+    /// Returns whether this request changes bindings.
     pub fn binds(self) -> bool {
         matches!(self, Self::Bind | Self::Unbind | Self::DeleteExchange | Self::DeclareExchange)
     }
 }
 
-/// A group of equal clients that use a queue of one message as a lock.
+/// A group of clients that use a queue with one message as a lock.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lockers {
     pub name: String,
     pub count: u32,
-    /// Index into [`Scenario::queues`]; nobody but lockers uses that queue.
+    /// The lock queue, as an index into [`Scenario::queues`]. Only lockers use it.
     pub queue: usize,
     pub take: Take,
-    /// From taking the lock to giving it back.
+    /// How long a client holds the lock.
     pub hold: Spread<Duration>,
-    /// The pause before the next try, for those that take it with gets.
+    /// The delay between attempts to acquire the lock with `basic.get`.
     pub retry: Spread<Duration>,
     pub node: Placement,
 }
 
-/// How a locker takes the message.
+/// How a locker receives the message that represents the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Take {
-    /// With `basic.get`, again and again until it is there.
+    /// Polls with `basic.get` until the message is available.
     Get,
-    /// Through a consumer with a prefetch of 1.
+    /// Subscribes with a prefetch of 1.
     Consume,
 }
 
@@ -446,17 +448,18 @@ pub struct Step {
     pub number: u32,
     /// 1-based line in the file.
     pub line: u32,
-    /// The step's bytes in [`Scenario::text`].
+    /// The step's byte range in [`Scenario::text`].
     pub span: Range<usize>,
-    /// Since the start of the load, or since the trigger.
+    /// The start time, relative to the start of the load or to the trigger.
     pub at: Spread<Duration>,
-    /// What it waits for before that.
+    /// The condition that the step waits for before the delay `at` starts.
     pub trigger: Option<Trigger>,
-    /// It is done again and again.
+    /// The schedule on which the step repeats, if any.
     pub repeat: Option<Repeat>,
-    /// `for`: how long it lasts. Without it, until a later step (`heal`, `restart`) or the end of the load.
+    /// The duration (`for` in the file). With `None`, the fault lasts until a `heal`, a `restart` or the end of the
+    /// load.
     pub lasts: Option<Spread<Duration>>,
-    /// The step may turn out to have had no effect.
+    /// Whether the run can pass even if this step has no effect.
     pub may_miss: bool,
     pub action: Action<Vec<Target>>,
 }

@@ -1,4 +1,4 @@
-//! Steps in which an operator asks the cluster for something.
+//! Validates operator steps: leadership transfers, voter changes and membership changes.
 
 use ferret_text::problem::{closest, suggestion};
 use warren_platform::NodeId;
@@ -11,7 +11,7 @@ use super::{
 };
 
 impl Steps<'_> {
-    /// A step that changes a queue's leader or voters.
+    /// Parses an action that changes the cluster's members, or a queue's leader or voters.
     pub(super) fn operator(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
         if let Field(Some(at)) = &table.add_member {
             let node = at.value.node.0.as_ref().and_then(|node| self.spare(node))?;
@@ -36,7 +36,7 @@ impl Steps<'_> {
         Some(Action::Operate { node: vec![node?], admin_action: admin_action(queue?) })
     }
 
-    /// The index of a queue.
+    /// Returns the index of the named queue, or reports that it is unknown.
     fn queue(&mut self, at: &At<String>) -> Option<usize> {
         let names: Vec<&str> = self.roles.queues.iter().map(|queue| queue.name.as_str()).collect();
         let found = names.iter().position(|name| *name == at.value);
@@ -51,14 +51,14 @@ impl Steps<'_> {
         found
     }
 
-    /// A target that means a node which is no member from the start.
+    /// Parses a target that must be a spare node.
     fn spare(&mut self, at: &At<TargetText>) -> Option<Target> {
         let target = self.roles.target(at.value.as_ref(), &at.span, self.problems)?;
         if let Target::Node(named) = target
             && named.0 > self.roles.nodes
         {
             let mut spares = (named.0..=self.roles.nodes + self.roles.spares).map(NodeId);
-            // One that has joined cannot do it again.
+            // A node can join only once, so `spare` selects the next unused spare.
             let next = spares.find(|spare| at.value.as_ref() == "spare" && !self.joining.contains(spare));
             let node = next.unwrap_or(named);
             self.joining.insert(node);
@@ -69,16 +69,21 @@ impl Steps<'_> {
         } else {
             format!("name a spare, such as `spare` or `n{}`", self.roles.nodes + 1)
         };
-        self.problems.add(&at.span, "only a spare can join", "a member from the start", Some(help));
+        self.problems.add(&at.span, "only a spare can join", "already a member", Some(help));
         None
     }
 
-    /// A target that means one node.
+    /// Parses a target that must select a single node.
     fn one_node(&mut self, at: &At<TargetText>) -> Option<Target> {
         let target = self.roles.target(at.value.as_ref(), &at.span, self.problems)?;
         if matches!(target, Target::Followers(_) | Target::Majority | Target::Minority | Target::All) {
             let help = "name one node, such as `one-follower:Q`, `one-learner:Q`, `any` or `n1`".to_owned();
-            self.problems.add(&at.span, "an operator asks for one node at a time", "this means several", Some(help));
+            self.problems.add(
+                &at.span,
+                "this action requires a single node",
+                "this target selects several nodes",
+                Some(help),
+            );
             return None;
         }
         Some(target)

@@ -1,4 +1,4 @@
-//! What a reproducer must show again, and whether its file is still as it was written.
+//! The `[repro]` table: the failure that a reproducer expects, and a hash that detects edits to the file.
 
 pub use ferret_reports::PANIC;
 use xxhash_rust::xxh3::xxh3_64;
@@ -6,31 +6,31 @@ use xxhash_rust::xxh3::xxh3_64;
 /// The key of [`Repro::text_hash`].
 pub(super) const TEXT_HASH: &str = "text-hash";
 
-/// What a reproducer must show again.
+/// The failure that a reproducer must reproduce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Repro {
     /// The name of the invariant, or [`PANIC`].
     pub violates: String,
-    /// The trace hash of the run that showed it, 16 hexadecimal digits.
+    /// The trace hash of the failing run, as 16 hexadecimal digits.
     pub trace: String,
-    /// Which build of Ferret that was.
+    /// The Ferret build that produced the failing run.
     pub build: String,
     /// The command that found the failure first.
     pub found_by: String,
-    /// What [`Repro::hash_of`] gave of the file when it was written; empty for nobody knows.
+    /// The result of [`Repro::hash_of`] when the file was written. Empty if unknown.
     pub text_hash: String,
 }
 
 impl Repro {
-    /// A hash of a reproducer's text, 16 hexadecimal digits. Comments, blank lines, ends of lines and the line of the
-    /// hash itself do not count: they change nothing.
+    /// Hashes a reproducer's text to 16 hexadecimal digits. Ignores comments, blank lines, line endings and the
+    /// `text-hash` line, which do not affect a run.
     pub fn hash_of(text: &str) -> String {
         let counts = |line: &&str| !line.is_empty() && !line.starts_with('#') && !line.starts_with(TEXT_HASH);
         let lines: Vec<&str> = text.lines().map(str::trim).filter(counts).collect();
         format!("{:016x}", xxh3_64(lines.join("\n").as_bytes()))
     }
 
-    /// Whether the file, which now has this text, was edited since it was written; as far as anybody knows.
+    /// Returns whether `text` no longer matches the stored hash. Returns `false` if no hash is stored.
     pub fn was_edited(&self, text: &str) -> bool {
         !self.text_hash.is_empty() && self.text_hash != Self::hash_of(text)
     }

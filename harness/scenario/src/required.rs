@@ -1,4 +1,4 @@
-//! Which invariants a scenario gives something to check: what `invariants = ["all"]` stands for.
+//! Expands `invariants = ["all"]` to the invariants that a scenario exercises.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use ferret_history::QueueRules;
 
 use super::{AckMode, Action, Invariant, Publishers, Scenario, Take, Trouble};
 
-/// Every invariant whose checker cannot be vacuous in this scenario.
+/// Returns the invariants that this scenario exercises, so that they cannot hold vacuously.
 pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
     let locks = !scenario.lockers.is_empty();
     let publishes = locks || !scenario.publishers.is_empty();
@@ -15,7 +15,8 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
     let requeues = publishes && manual().any(|consumers| consumers.requeue > 0.0);
     let consuming_lockers = scenario.lockers.iter().any(|lockers| lockers.take == Take::Consume);
     let prefetch = consuming_lockers || publishes && manual().any(|consumers| consumers.prefetch > 0);
-    // A step that may miss need not take anything down; and who lost synced data owes nothing, or never starts again.
+    // Checking durability needs a restart, which a `may-miss` step does not guarantee. A node that lost synced data is
+    // exempt from the check, or never restarts.
     let takes_down = |action: &Action<_>| matches!(action, Action::Kill { .. } | Action::PowerLoss { .. });
     let takes_data = |action: &Action<_>| {
         matches!(action, Action::Wipe { .. })
@@ -24,7 +25,7 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
     let restarts = scenario.steps.iter().any(|step| !step.may_miss && takes_down(&step.action))
         && !scenario.steps.iter().any(|step| takes_data(&step.action));
     let replicas = scenario.cluster.nodes > 1;
-    // What only gets dead letters may get none.
+    // Consider only queues that clients publish to. A dead-letter queue may stay empty.
     let used = scenario.published_to();
     let rules = |holds: &dyn Fn(&QueueRules) -> bool| used.iter().any(|queue| holds(&scenario.queues[*queue].rules));
     let ordered = |group: &Publishers| group.delay.is_none() && scenario.queues[group.queue].rules.priorities == 0;
@@ -42,10 +43,10 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
             | Invariant::NoAckResurrection
             | Invariant::SingleOwner
             | Invariant::DeliveryCount => publishes,
-            // What a queue may drop unseen tells nothing of its order.
+            // Order cannot be checked on a queue that may drop messages without a client observing it.
             Invariant::QueueLinearizable => publishes && rules(&|rules| !rules.drop_unseen()),
             Invariant::SettleApplied => publishes && manual().next().is_some(),
-            // A lock's one message has no order, and priorities have their own.
+            // Publish order does not apply to lock queues, which hold one message, or to priority queues.
             Invariant::PublisherOrder => scenario.publishers.iter().any(ordered),
             Invariant::RequeueOrder => requeues,
             Invariant::Prefetch => prefetch,
@@ -66,7 +67,7 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
                     && used.contains(&group.queue)
                     && !scenario.queues[group.queue].rules.single_active
             }),
-            // It is judged wherever something is removed, but what the admins ask for may all be refused.
+            // Checked whenever something is removed, but never required: the broker may refuse every admin request.
             Invariant::ChangeApplied => false,
             Invariant::TemporaryQueue => !scenario.subscribers.is_empty(),
             Invariant::ReplicaAgreement | Invariant::LogMatching => replicas,
@@ -80,7 +81,7 @@ pub(super) fn checkable(scenario: &Scenario) -> BTreeSet<Invariant> {
         .collect()
 }
 
-/// Whether a step makes clocks wrong, by which queues count the time that messages live.
+/// Returns whether any step injects a clock fault. Such faults affect when messages expire.
 pub fn skews_clocks(scenario: &Scenario) -> bool {
     let skews = |trouble: &Trouble| {
         matches!(trouble, Trouble::ClockJump { .. } | Trouble::ClockDrift { .. } | Trouble::ClockFreeze { .. })

@@ -1,7 +1,7 @@
-//! Where messages go through the exchanges of a scenario: a router of few words, beside the broker's own.
+//! A minimal reference implementation of AMQP routing for a scenario's exchanges.
 //!
-//! Checkers hold the broker against it, so it is written from AMQP's description alone: it looks at every binding, one
-//! by one.
+//! The checkers compare the broker with this router. It is therefore written independently, from the AMQP
+//! specification, and tests every binding in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,46 +16,47 @@ use super::{Queue, Scenario};
 pub struct Exchange {
     pub name: String,
     pub kind: ExchangeKind,
-    /// It keeps messages for as long as their publishers say.
+    /// Whether the exchange holds each message for its `x-delay` before routing it.
     pub delayed: bool,
-    /// No client can publish to it.
+    /// Whether clients are forbidden to publish to this exchange.
     pub internal: bool,
-    /// Index into [`Scenario::exchanges`]: what gets the messages that no binding takes. It comes before this one.
+    /// The exchange that receives messages that match no binding, as the index of an earlier entry of
+    /// [`Scenario::exchanges`].
     pub alternate: Option<usize>,
     pub bindings: Vec<Binding>,
 }
 
-/// A way from an exchange to a queue. A binding to another exchange is a way to each queue that gets messages there.
+/// A route from an exchange to a queue. An exchange-to-exchange binding is expanded to one route per reachable queue.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Binding {
     /// Index into [`Scenario::queues`].
     pub queue: usize,
     pub wanted: Routing,
-    /// One of the headers is enough.
+    /// Whether one matching header is enough (`x-match = any`).
     pub any: bool,
     pub way: Way,
 }
 
-/// What is between an exchange and a queue.
+/// How a binding reaches its queue: directly or through another exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
     Straight,
-    /// Another exchange, which is bound to this one and comes before it: an index into [`Scenario::exchanges`].
+    /// Through a bound exchange, given as the index of an earlier entry of [`Scenario::exchanges`].
     Exchange(usize),
-    /// The alternate exchange.
+    /// Through the alternate exchange.
     Alternate,
 }
 
-/// What a message is routed by, or what a binding wants of it.
+/// The routing key and headers of a message or a binding.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Routing {
-    /// `None`: the queue's name.
+    /// The routing key. `None` means the queue's name.
     pub key: Option<String>,
     pub headers: BTreeMap<String, String>,
 }
 
 impl Routing {
-    /// The headers as AMQP has them.
+    /// Returns the headers as an AMQP field table.
     pub fn table(&self) -> FieldTable {
         let mut table = FieldTable::default();
         for (name, value) in &self.headers {
@@ -66,12 +67,12 @@ impl Routing {
 }
 
 impl Binding {
-    /// To a queue by its name.
+    /// Creates a binding to `queue` whose key is the queue's name.
     pub fn of(queue: usize) -> Self {
         Self { queue, wanted: Routing::default(), any: false, way: Way::Straight }
     }
 
-    /// The key that the binding is made with. As most programs do, a fanout exchange is given none.
+    /// Returns the binding key. It is empty for a fanout exchange, as in most applications.
     pub fn key(&self, kind: ExchangeKind, queues: &[Queue]) -> String {
         match kind {
             ExchangeKind::Fanout => String::new(),
@@ -79,7 +80,7 @@ impl Binding {
         }
     }
 
-    /// The arguments that it is made with.
+    /// Returns the AMQP arguments of the binding: its headers and `x-match`.
     pub fn arguments(&self) -> FieldTable {
         let mut table = self.wanted.table();
         if self.any {
@@ -95,8 +96,8 @@ impl Binding {
     }
 }
 
-/// Whether a binding with the key `pattern` takes a message. `hits` says for each header of the binding whether the
-/// message has it. With `any`, one hit is enough.
+/// Returns whether a binding with the key `pattern` matches a message. `hits` yields, for each header of the binding,
+/// whether the message has it. With `any`, one hit is enough.
 pub fn binding_matches(
     kind: ExchangeKind,
     pattern: &str,
@@ -113,10 +114,10 @@ pub fn binding_matches(
     }
 }
 
-/// Whether a topic's pattern takes the key: `*` stands for one word, `#` for any number of them.
+/// Returns whether a topic pattern matches `key`. `*` matches one word and `#` any number of words.
 fn matches(pattern: &str, key: &str) -> bool {
     let words: Vec<&str> = if key.is_empty() { Vec::new() } else { key.split('.').collect() };
-    // After how many words of the key the pattern can stand so far.
+    // `after[n]` is true if the pattern so far matches the first `n` words of the key.
     let mut after = vec![false; words.len() + 1];
     after[0] = true;
     for part in pattern.split('.').filter(|_| !pattern.is_empty()) {
@@ -134,7 +135,7 @@ fn matches(pattern: &str, key: &str) -> bool {
 }
 
 impl Exchange {
-    /// The bindings, each with its number among those of its queue.
+    /// Returns each binding with its index among the bindings to the same queue.
     pub fn numbered(&self) -> impl Iterator<Item = (&Binding, u16)> {
         let mut next: BTreeMap<usize, u16> = BTreeMap::new();
         self.bindings.iter().map(move |binding| {
@@ -144,7 +145,8 @@ impl Exchange {
         })
     }
 
-    /// Whether more than the names of queues decides where messages go.
+    /// Returns whether routing involves patterns, headers, custom keys or other exchanges, rather than only queue
+    /// names.
     pub fn routes_by_more(&self) -> bool {
         matches!(self.kind, ExchangeKind::Topic | ExchangeKind::Headers)
             || self.bindings.iter().any(|binding| *binding != Binding::of(binding.queue))
@@ -152,10 +154,11 @@ impl Exchange {
 }
 
 impl Scenario {
-    /// The bindings of an exchange that take a message, by their queues and numbers among those of their queue.
+    /// Returns the bindings of `exchange` that match a message. Each is identified by its queue and its index among
+    /// that queue's bindings.
     pub fn taken_by(&self, exchange: usize, key: &str, headers: &BTreeMap<String, String>) -> Vec<(QueueId, u16)> {
         let exchange = &self.exchanges[exchange];
-        // What gets through each exchange behind this one.
+        // Caches the queues that the message reaches through each downstream exchange.
         let mut behind: BTreeMap<usize, BTreeSet<QueueId>> = BTreeMap::new();
         let mut leads = |next: usize, queue: QueueId| {
             let taken = || self.taken_by(next, key, headers).into_iter().map(|(to, _)| to).collect();
@@ -184,13 +187,14 @@ impl Scenario {
         }
     }
 
-    /// The exchange whose alternate one gets the messages of a queue that is deleted, if there is one.
+    /// Returns an exchange that would divert the messages for `queue` to its alternate exchange if the queue were
+    /// deleted.
     pub fn straying(&self, queue: usize) -> Option<&Exchange> {
         let leads = |binding: &Binding| binding.queue == queue && binding.way != Way::Alternate;
         self.exchanges.iter().find(|exchange| exchange.alternate.is_some() && exchange.bindings.iter().any(leads))
     }
 
-    /// Whether other exchanges, or queues that give messages up, send to the exchange.
+    /// Returns whether the exchange receives messages from another exchange, or dead letters from a queue.
     pub fn is_sent_to(&self, exchange: usize) -> bool {
         let name = &self.exchanges[exchange].name;
         let from = |other: &Exchange| {
@@ -250,14 +254,14 @@ mod tests {
                 ] },
             ]
         "##;
-        let scenario = Scenario::parse("ways.toml", text).expect("it is sound");
+        let scenario = Scenario::parse("ways.toml", text).expect("the scenario is valid");
         let to = |key: &str| {
             let taken = scenario.taken_by(3, key, &BTreeMap::new());
             taken.iter().map(|(queue, _)| scenario.queues[queue.0 as usize].name.as_str()).collect::<Vec<_>>()
         };
         assert_eq!(to("order.eu"), ["eu"]);
         assert_eq!(to("order.all"), ["all", "rest"]);
-        // A binding takes it, and the exchange behind that has none for it.
+        // A binding matches, so the alternate exchange is not used. The downstream exchange has no matching binding.
         assert!(to("order.us").is_empty());
         assert_eq!(to("refund.us"), ["rest"]);
     }

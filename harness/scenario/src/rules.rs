@@ -1,4 +1,4 @@
-//! What queues do by themselves: keys of `[[queues]]`, and the arguments of AMQP that they stand for.
+//! Parses and writes the `[[queues]]` keys that map to AMQP queue arguments, such as TTL, limits and dead-lettering.
 
 use std::{fmt::Write, ops::Range, time::Duration};
 
@@ -12,7 +12,7 @@ use super::{
 };
 
 impl Checker<'_> {
-    /// `dead_letters` is filled in once all queues are known.
+    /// Parses a queue's arguments. `dead_letters` is filled in later, once all queues are known.
     pub(super) fn rules(&mut self, table: &QueueTable) -> QueueRules {
         let bounds = (Duration::from_millis(10), Duration::from_secs(3_600));
         let ttl = table.ttl.0.is_some().then(|| self.times(&table.ttl, Spread::exactly(bounds.0), bounds).min);
@@ -43,19 +43,25 @@ impl Checker<'_> {
         {
             let help =
                 "add `ttl`, `max-length`, `delivery-limit` or `dead-letters`, or leave `by-policy` out".to_owned();
-            self.problems.add(&at.span, "the policy would say nothing", "the queue has no rule for it", Some(help));
+            self.problems.add(
+                &at.span,
+                "the policy would be empty",
+                "the queue has no setting that a policy can hold",
+                Some(help),
+            );
         }
         rules
     }
 
-    /// A message that is put back for ever needs a queue that gives it up.
+    /// Returns the fraction of poison messages. Reports a queue without a delivery limit, which would redeliver them
+    /// forever.
     pub(super) fn poison(&mut self, table: &ConsumersTable, limited: bool) -> f64 {
         if let Field(Some(at)) = &table.poison
             && at.value > 0.0
             && !limited
         {
             let help = "add `delivery-limit = 5` to the queue, or leave `poison` out".to_owned();
-            let message = "a message that nobody can process comes back for ever";
+            let message = "poison messages would be redelivered forever";
             self.problems.add(&at.span, message, "the queue has no `delivery-limit`", Some(help));
         }
         table.poison.or(0.0)
@@ -63,7 +69,7 @@ impl Checker<'_> {
 
     pub(super) fn acks_by_hand(&mut self, span: &Range<usize>, key: &str) {
         let help = format!("write `ack = \"manual\"`, or leave `{key}` out");
-        self.problems.add(span, "only manual acks can refuse", "the ack mode is auto", Some(help));
+        self.problems.add(span, "rejecting messages requires manual acks", "the ack mode is auto", Some(help));
     }
 }
 

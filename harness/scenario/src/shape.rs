@@ -1,7 +1,7 @@
-//! Whether a file has the right shape: known keys, right types, known names, numbers in range, nothing missing.
+//! Validates a TOML file against a JSON schema: keys, types, enum values, ranges and required keys.
 //!
-//! The JSON schema decides, so that what editors check and what `ferret check` checks cannot differ. Whatever is
-//! wrong is reported and cut out, so that the rest of the file is still looked at.
+//! Editors use the same schema, so they agree with `ferret check`. Invalid values are reported and removed, so that the
+//! rest of the file can still be validated.
 
 use std::{borrow::Cow, ops::Range};
 
@@ -13,8 +13,10 @@ use toml::{
     de::{DeArray, DeTable, DeValue},
 };
 
-/// Reads a file, a `what` ("scenario"), as `schema` describes it. `None` if nothing could be made of it; whatever is
-/// wrong is among the `problems`. Only mistakes of TOML's own syntax keep the rest from being looked at.
+/// Validates `text` against `schema` and deserializes it. `what` names the file type in messages, such as "scenario".
+///
+/// Adds all errors to `problems`, and returns `None` if the text cannot be deserialized. Only TOML syntax errors
+/// prevent further validation.
 pub fn read<T: DeserializeOwned>(
     what: &str,
     example: &str,
@@ -45,7 +47,7 @@ pub fn read<T: DeserializeOwned>(
     }
 }
 
-/// Checks `table` against the root `schema`, and removes from it whatever does not fit.
+/// Validates `table` against the root `schema` and removes invalid entries.
 fn check(schema: &Value, table: &mut DeTable<'_>, problems: &mut Problems) {
     let shape = Shape { root: schema };
     shape.table(schema, table, &(0..0), "the file", problems);
@@ -60,7 +62,7 @@ impl<'s> Shape<'s> {
     fn resolve(&self, schema: &'s Value) -> &'s Value {
         let mut schema = schema;
         while let Some(pointer) = schema.get("$ref").and_then(Value::as_str).and_then(|name| name.strip_prefix('#')) {
-            schema = self.root.pointer(pointer).expect("the schema's references lead somewhere");
+            schema = self.root.pointer(pointer).expect("every schema reference resolves");
         }
         schema
     }
@@ -76,7 +78,7 @@ impl<'s> Shape<'s> {
         let empty = serde_json::Map::new();
         let properties = schema.get("properties").and_then(Value::as_object).unwrap_or(&empty);
         let known: Vec<&str> = properties.keys().map(String::as_str).collect();
-        // What keys stand for that whoever writes the file chooses.
+        // The schema for the values of user-defined keys, if the table allows such keys.
         let chosen = schema.get("additionalProperties").filter(|schema| schema.is_object());
         for required in schema.get("required").and_then(Value::as_array).into_iter().flatten() {
             let required = required.as_str().expect("required keys are strings");
@@ -109,7 +111,7 @@ impl<'s> Shape<'s> {
         *table = fitting.collect();
     }
 
-    /// Returns whether the value may stay.
+    /// Validates a value. Returns `false` if it must be removed from the document.
     fn value(&self, schema: &'s Value, value: &mut Spanned<DeValue<'_>>, name: &str, problems: &mut Problems) -> bool {
         let span = value.span();
         let mut resolved = self.resolve(schema);
@@ -136,7 +138,7 @@ impl<'s> Shape<'s> {
                 true
             }
             DeValue::String(text) => one_of(resolved, text, &span, problems),
-            // A range may stand beside a `$ref` or in its target.
+            // Range limits can appear next to a `$ref` or in the referenced schema.
             DeValue::Integer(number) => {
                 let number = i64::from_str_radix(number.as_str(), number.radix()).ok().map(|number| number as f64);
                 in_range(schema, number, &span, name, problems)
@@ -207,7 +209,7 @@ impl<'s> Shape<'s> {
         );
     }
 
-    /// A value that would fit, for error messages.
+    /// Returns an example of a valid value, for error messages.
     fn example(&self, schema: &Value) -> String {
         let resolved = match schema.get("$ref").and_then(Value::as_str).and_then(|name| name.strip_prefix('#')) {
             Some(pointer) => self.root.pointer(pointer).unwrap_or(schema),
@@ -229,7 +231,7 @@ impl<'s> Shape<'s> {
     }
 }
 
-/// What to write for a word that AMQP or RabbitMQ has for the same.
+/// Returns a hint with the scenario equivalent of an AMQP or RabbitMQ option name.
 fn in_other_words(name: &str) -> Option<&'static str> {
     let help = match name.to_lowercase().replace('_', "-").trim_start_matches("x-") {
         "routing-key" => "did you mean `key`?",
@@ -295,7 +297,7 @@ fn in_range(schema: &Value, number: Option<f64>, span: &Range<usize>, name: &str
             (Some(least), Some(most)) => format!("must be between {least} and {most}"),
             (Some(least), None) => format!("must be at least {least}"),
             (None, Some(most)) => format!("must be at most {most}"),
-            (None, None) => "is not a number that fits".to_owned(),
+            (None, None) => "must be a finite 64-bit number".to_owned(),
         };
         problems.add(span, format!("`{name}` is out of range"), allowed, None);
     }

@@ -1,4 +1,4 @@
-//! The shape of a step of the timeline: what begins it, and a table for each action. See [`super::file`].
+//! The serde types of a timeline step: its start condition and one table per action. See [`super::file`].
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -7,141 +7,142 @@ use super::values::{
     At, DurationRangeText, DurationText, EventText, Field, Name, OneOrMany, SizeText, TargetText, names,
 };
 
-/// One thing that is done to the cluster: a beginning (`at`, `after`, `when` or `every`), exactly one action, perhaps
-/// `for` some time.
+/// A timeline step: a start condition (`at`, `after`, `when` or `every`), exactly one action, and an optional duration
+/// (`for`).
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct StepTable {
-    /// When, since the start of the load: a duration, or a range to draw from.
+    /// The start time, relative to the start of the load: a duration, or a range for a random time.
     pub(super) at: Field<DurationRangeText>,
-    /// Once so many messages got so far.
+    /// Start when a message counter reaches a value, such as `{ confirmed = 1000 }`.
     pub(super) after: Field<AfterTable>,
-    /// Once something has happened since the start of the load: an event and whom it happens to.
+    /// Start when an event occurs during the load, such as `leader-changed:orders`.
     pub(super) when: Field<EventText>,
-    /// How long after `after` or `when`: a duration, or a range to draw from. Default 0s.
+    /// The delay between the `after` or `when` condition and the start of the step: a duration or a range. Default 0s.
     pub(super) delay: Field<DurationRangeText>,
-    /// Again and again, so far apart: a duration, or a range to draw from for each. Each time is a fault of its own,
-    /// with targets drawn anew and an effect of its own. Without `at`, the first comes after one `every`.
+    /// Repeat the step at this interval: a duration or a range. Each repetition is a separate fault, with newly chosen
+    /// targets and its own effect check. Without `at`, the first starts after one interval.
     pub(super) every: Field<DurationRangeText>,
-    /// How often `every` comes. Default: as often as fits.
+    /// The number of times that a step with `every` runs. Default: as many as fit.
     #[schemars(range(min = 1, max = 1000))]
     pub(super) count: Field<u64>,
-    /// Until when `every` comes, since the start of the load. Default: the end of the load.
+    /// When a step with `every` stops repeating, relative to the start of the load. Default: the end of the load.
     pub(super) until: Field<DurationText>,
-    /// How long: a duration, or a range to draw from. Without it, until `heal`, `restart` or the end of the load.
+    /// How long the fault lasts: a duration or a range. Default: until `heal`, `restart` or the end of the load.
     #[serde(rename = "for")]
     pub(super) lasts: Field<DurationRangeText>,
-    /// Accept that the step had no effect. Default false: a fault that did nothing fails the run.
+    /// Allow the step to have no effect. Default false: a fault without effect fails the run.
     pub(super) may_miss: Field<bool>,
-    /// Cut nodes from each other.
+    /// Partition the network between nodes.
     pub(super) partition: Field<PartitionTable>,
-    /// Drop everything from some nodes to others; the way back works.
+    /// Drop all traffic from some nodes to others. The reverse direction still works.
     pub(super) one_way: Field<OneWayTable>,
-    /// End a node's process at once; its machine lives on.
+    /// Kill a node's process immediately. Its machine keeps running.
     pub(super) kill: Field<NodeTable>,
-    /// Switch a node's machine off; what it had not synced is lost.
+    /// Cut the power to a node's machine. Unsynced data is lost.
     pub(super) power_loss: Field<NodeTable>,
-    /// Let disk operations hang.
+    /// Make disk operations hang.
     pub(super) disk_stall: Field<DiskStallTable>,
-    /// Let syncs take longer.
+    /// Slow down fsyncs.
     pub(super) disk_slow: Field<DiskSlowTable>,
     /// Reset established connections.
     pub(super) reset: Field<ResetTable>,
-    /// Hold a node's process, as SIGSTOP does.
+    /// Suspend a node's process, like SIGSTOP.
     pub(super) pause: Field<NodeTable>,
-    /// End every fault under way and start the nodes that are down.
+    /// End all active faults and start the nodes that are down.
     pub(super) heal: Field<Name<names::HealName>>,
     /// Start a node that an earlier step took down.
     pub(super) restart: Field<NodeTable>,
     /// Add latency to some links, one way.
     pub(super) latency: Field<LatencyTable>,
-    /// Lose a share of the datagrams of some links, one way.
+    /// Drop a fraction of the datagrams on some links, in one direction.
     pub(super) loss: Field<ShareTable>,
-    /// Double a share of the datagrams of some links, one way.
+    /// Duplicate a fraction of the datagrams on some links, in one direction.
     pub(super) duplicate: Field<ShareTable>,
-    /// Hold a share of the datagrams of some links back, so that others overtake them.
+    /// Delay a fraction of the datagrams on some links, so that they arrive out of order.
     pub(super) reorder: Field<ReorderTable>,
-    /// Put a bottleneck into some links, one way.
+    /// Limit the bandwidth of some links, in one direction.
     pub(super) bandwidth: Field<BandwidthTable>,
-    /// Swallow everything to and from some nodes, also of clients.
+    /// Silently drop all traffic to and from some nodes, including client traffic.
     pub(super) black_hole: Field<NodeTable>,
-    /// Cut nodes from all others and join them again, over and over.
+    /// Repeatedly isolate nodes and reconnect them.
     pub(super) flap: Field<FlapTable>,
-    /// Kill and start nodes one after the other.
+    /// Restart nodes one at a time.
     pub(super) rolling_restart: Field<RollingTable>,
-    /// Switch a node's machine off; it comes back with an empty disk.
+    /// Cut the power to a node's machine and erase its disk.
     pub(super) wipe: Field<NodeTable>,
-    /// Let every step of a node's tasks take time.
+    /// Slow down a node by adding CPU time to each poll of its tasks.
     pub(super) slow_cpu: Field<SlowCpuTable>,
-    /// Let disk operations fail.
+    /// Make disk operations fail.
     pub(super) disk_error: Field<DiskErrorTable>,
     /// Flip bits in synced data.
     pub(super) bit_rot: Field<BitRotTable>,
-    /// Let a sector of a sync land in the place of another one.
+    /// Make an fsync write a sector to the wrong offset, overwriting another sector.
     pub(super) misdirect: Field<MisdirectTable>,
     /// Delete a file of a node's data folder.
     pub(super) lose_file: Field<LoseFileTable>,
     /// Copy a node's data folder, for a later `restore`.
     pub(super) back_up: Field<NodeTable>,
-    /// Switch a node's machine off; it comes back with the data folder of its latest `back-up`.
+    /// Cut the power to a node's machine and replace its data folder with the latest `back-up`.
     pub(super) restore: Field<NodeTable>,
     /// Move a node's wall clock.
     pub(super) clock_jump: Field<ClockJumpTable>,
-    /// Let a node's clocks and timers run at a wrong rate.
+    /// Make a node's clocks and timers run too fast or too slow.
     pub(super) clock_drift: Field<ClockDriftTable>,
     /// Stop a node's clocks.
     pub(super) clock_freeze: Field<ClockFreezeTable>,
-    /// Let every step of the clients of a group take time.
+    /// Slow down a client group by adding CPU time to each poll of its tasks.
     pub(super) slow_consumer: Field<SlowConsumerTable>,
-    /// End the processes of a group of clients, without a word.
+    /// Kill the processes of a client group, without an AMQP close handshake.
     pub(super) client_crash: Field<ClientTable>,
-    /// Break all connections of a group of clients, over and over.
+    /// Repeatedly break all connections of a client group.
     pub(super) churn: Field<ChurnTable>,
-    /// End the channels of a group of publishers behind publishes that have no answer yet, over and over.
+    /// Repeatedly close the channels of a publisher group while publishes are unconfirmed.
     pub(super) channel_close: Field<ChannelCloseTable>,
-    /// Let the publishers of a group go on sending when they should hold back.
+    /// Make a publisher group ignore flow control and keep publishing.
     pub(super) ignore_flow: Field<PublisherTable>,
-    /// Ask the cluster to let another voter lead a queue.
+    /// Transfer the leadership of a queue to another voter.
     pub(super) transfer_leader: Field<TransferTable>,
-    /// Ask the cluster to give a node a vote in a queue.
+    /// Add a node to the voters of a queue.
     pub(super) grow: Field<VoterTable>,
-    /// Ask the cluster to take a node's vote in a queue away.
+    /// Remove a node from the voters of a queue.
     pub(super) shrink: Field<VoterTable>,
-    /// Start a spare and ask the cluster to take it in.
+    /// Start a spare node and add it to the cluster.
     pub(super) add_member: Field<MemberTable>,
-    /// Ask the cluster to take a node out, for good.
+    /// Remove a node from the cluster permanently.
     pub(super) remove_member: Field<MemberTable>,
 }
 
-/// Exactly one of the keys. Counted over all clients and queues, since the start of the run.
+/// The message count that starts a step. Set exactly one key. Counts cover all clients and queues since the start of
+/// the run.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct AfterTable {
-    /// Publishes that were handed to a socket.
+    /// The number of publishes written to a socket.
     #[schemars(range(min = 1))]
     pub(super) published: Field<u64>,
-    /// Publishes that were confirmed.
+    /// The number of confirmed publishes.
     #[schemars(range(min = 1))]
     pub(super) confirmed: Field<u64>,
-    /// Messages that clients received, redeliveries too.
+    /// The number of messages that clients received, including redeliveries.
     #[schemars(range(min = 1))]
     pub(super) delivered: Field<u64>,
-    /// Acks that clients sent.
+    /// The number of acks that clients sent.
     #[schemars(range(min = 1))]
     pub(super) acked: Field<u64>,
 }
 
-/// Exactly one of the keys.
+/// The layout of a network partition. Set exactly one key.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct PartitionTable {
-    /// Cut these nodes, each and together, from all others.
+    /// Cut these nodes off, as one group, from all other nodes.
     pub(super) isolate: Field<OneOrMany>,
-    /// Lists of nodes; nothing passes between nodes of different lists.
+    /// Groups of nodes. All traffic between different groups is dropped.
     pub(super) halves: Field<Vec<At<OneOrMany>>>,
-    /// These nodes hear all others, which fall into two halves that do not hear each other.
+    /// Split the other nodes into two halves that cannot reach each other. The given nodes reach both halves.
     pub(super) bridge: Field<OneOrMany>,
-    /// Every node hears a majority, and no two the same. Four nodes at least.
+    /// Arrange the nodes in a ring, so that each node reaches a different majority. Requires at least four nodes.
     pub(super) ring: Field<Name<names::RingName>>,
 }
 
@@ -165,7 +166,7 @@ pub(super) struct NodeTable {
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct DiskStallTable {
     pub(super) node: Field<OneOrMany>,
-    /// Only syncs, or all operations. Default sync.
+    /// The operations that hang: only fsyncs (`sync`), or `all`. Default sync.
     pub(super) what: Field<Name<names::StallName>>,
 }
 
@@ -174,11 +175,11 @@ pub(super) struct DiskStallTable {
 #[schemars(extend("required" = ["node", "sync"]))]
 pub(super) struct DiskSlowTable {
     pub(super) node: Field<OneOrMany>,
-    /// How much longer each sync takes meanwhile.
+    /// The delay added to each fsync.
     pub(super) sync: Field<DurationRangeText>,
 }
 
-/// Exactly one of the keys.
+/// The connections to reset. Set exactly one key.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct ResetTable {
@@ -194,7 +195,7 @@ pub(super) struct ResetTable {
 pub(super) struct LatencyTable {
     pub(super) from: Field<OneOrMany>,
     pub(super) to: Field<OneOrMany>,
-    /// On top of the usual latency, drawn for each datagram.
+    /// The extra latency: a duration, or a range that is sampled for each datagram.
     pub(super) add: Field<DurationRangeText>,
 }
 
@@ -204,7 +205,7 @@ pub(super) struct LatencyTable {
 pub(super) struct ShareTable {
     pub(super) from: Field<OneOrMany>,
     pub(super) to: Field<OneOrMany>,
-    /// Probability, for each datagram.
+    /// The probability that a datagram is affected.
     #[schemars(range(min = 0, max = 1))]
     pub(super) share: Field<f64>,
 }
@@ -215,10 +216,10 @@ pub(super) struct ShareTable {
 pub(super) struct ReorderTable {
     pub(super) from: Field<OneOrMany>,
     pub(super) to: Field<OneOrMany>,
-    /// Probability, for each datagram.
+    /// The probability that a datagram is delayed.
     #[schemars(range(min = 0, max = 1))]
     pub(super) share: Field<f64>,
-    /// How long they are held back.
+    /// The delay of the affected datagrams.
     pub(super) delay: Field<DurationRangeText>,
 }
 
@@ -228,9 +229,9 @@ pub(super) struct ReorderTable {
 pub(super) struct BandwidthTable {
     pub(super) from: Field<OneOrMany>,
     pub(super) to: Field<OneOrMany>,
-    /// Bytes per second.
+    /// The bandwidth limit, in bytes per second.
     pub(super) rate: Field<SizeText>,
-    /// Bytes that may wait; the rest is dropped. Default 64KiB.
+    /// The size of the link's buffer. Datagrams that do not fit are dropped. Default 64KiB.
     pub(super) queue: Field<SizeText>,
 }
 
@@ -238,9 +239,9 @@ pub(super) struct BandwidthTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["isolate", "period"]))]
 pub(super) struct FlapTable {
-    /// Cut these nodes, each and together, from all others.
+    /// Cut these nodes off, as one group, from all other nodes.
     pub(super) isolate: Field<OneOrMany>,
-    /// Cut for the first half of it, whole for the second.
+    /// The length of one cycle. The nodes are isolated for the first half and connected for the second.
     pub(super) period: Field<DurationText>,
 }
 
@@ -249,12 +250,11 @@ pub(super) struct FlapTable {
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct RollingTable {
     pub(super) node: Field<OneOrMany>,
-    /// How long each one stays down. Default 1s.
+    /// How long each node stays down. Default 1s.
     pub(super) down: Field<DurationText>,
-    /// From one start to the next end. Default 2s.
+    /// The time between starting one node and stopping the next. Default 2s.
     pub(super) pause: Field<DurationText>,
-    /// `kill`: each process ends at once. `stop`: it is asked to, as an operator does it, and takes its leave. Default
-    /// `kill`.
+    /// How to stop each node: `kill` it immediately, or `stop` it gracefully. Default `kill`.
     pub(super) how: Field<Name<names::StopName>>,
 }
 
@@ -263,7 +263,7 @@ pub(super) struct RollingTable {
 #[schemars(extend("required" = ["node", "poll"]))]
 pub(super) struct SlowCpuTable {
     pub(super) node: Field<OneOrMany>,
-    /// How long each step of a task takes.
+    /// The CPU time that each poll of a task takes.
     pub(super) poll: Field<DurationText>,
 }
 
@@ -272,7 +272,7 @@ pub(super) struct SlowCpuTable {
 #[schemars(extend("required" = ["node", "what"]))]
 pub(super) struct DiskErrorTable {
     pub(super) node: Field<OneOrMany>,
-    /// Syncs, reads, or writes for lack of space.
+    /// The operations that fail: fsyncs (`sync`), reads (`read`), or writes because the disk is full (`no-space`).
     pub(super) what: Field<Name<names::DiskErrorName>>,
 }
 
@@ -281,7 +281,7 @@ pub(super) struct DiskErrorTable {
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct BitRotTable {
     pub(super) node: Field<OneOrMany>,
-    /// How many. Default 1.
+    /// The number of bits to flip. Default 1.
     #[schemars(range(min = 1, max = 1000))]
     pub(super) bits: Field<u64>,
 }
@@ -291,7 +291,7 @@ pub(super) struct BitRotTable {
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct MisdirectTable {
     pub(super) node: Field<OneOrMany>,
-    /// How many. Default 1.
+    /// The number of misdirected writes. Default 1.
     #[schemars(range(min = 1, max = 1000))]
     pub(super) writes: Field<u64>,
 }
@@ -301,19 +301,19 @@ pub(super) struct MisdirectTable {
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct LoseFileTable {
     pub(super) node: Field<OneOrMany>,
-    /// The file is drawn among those whose names begin with this, such as `wal-` or `pages-`. Default: among all.
+    /// Delete a random file whose name starts with this prefix, such as `wal-` or `pages-`. Default: any file.
     pub(super) prefix: Field<String>,
 }
 
-/// Exactly one of `forward` and `back`.
+/// A jump of the wall clock. Set exactly one of `forward` and `back`.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct ClockJumpTable {
     pub(super) node: Field<OneOrMany>,
-    /// By how much.
+    /// How far to move the clock forward.
     pub(super) forward: Field<DurationText>,
-    /// By how much.
+    /// How far to move the clock back.
     pub(super) back: Field<DurationText>,
 }
 
@@ -322,7 +322,7 @@ pub(super) struct ClockJumpTable {
 #[schemars(extend("required" = ["node", "rate"]))]
 pub(super) struct ClockDriftTable {
     pub(super) node: Field<OneOrMany>,
-    /// 1 is right, 1.1 gains a tenth.
+    /// The clock speed relative to true time. For example, 1.1 runs 10% fast.
     #[schemars(range(min = 0.01, max = 100))]
     pub(super) rate: Field<f64>,
 }
@@ -332,7 +332,8 @@ pub(super) struct ClockDriftTable {
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct ClockFreezeTable {
     pub(super) node: Field<OneOrMany>,
-    /// The wall clock alone, or both clocks and the timers. Default both.
+    /// The clocks to stop: only the `wall` clock, or `both` the wall and monotonic clocks, including timers. Default
+    /// both.
     pub(super) what: Field<Name<names::FreezeName>>,
 }
 
@@ -340,9 +341,9 @@ pub(super) struct ClockFreezeTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["client", "poll"]))]
 pub(super) struct SlowConsumerTable {
-    /// A name among publishers, consumers and getters.
+    /// The name of a group of publishers, consumers or getters.
     pub(super) client: Field<String>,
-    /// How long each step of a client takes.
+    /// The CPU time that each poll of a client takes.
     pub(super) poll: Field<DurationText>,
 }
 
@@ -350,7 +351,7 @@ pub(super) struct SlowConsumerTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["client"]))]
 pub(super) struct ClientTable {
-    /// A name among publishers, consumers and getters.
+    /// The name of a group of publishers, consumers or getters.
     pub(super) client: Field<String>,
 }
 
@@ -358,9 +359,9 @@ pub(super) struct ClientTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["client", "every"]))]
 pub(super) struct ChurnTable {
-    /// A name among publishers, consumers and getters.
+    /// The name of a group of publishers, consumers or getters.
     pub(super) client: Field<String>,
-    /// How often.
+    /// The interval at which the connections break.
     pub(super) every: Field<DurationText>,
 }
 
@@ -368,12 +369,12 @@ pub(super) struct ChurnTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["client", "every"]))]
 pub(super) struct ChannelCloseTable {
-    /// A name among publishers.
+    /// The name of a publisher group.
     pub(super) client: Field<String>,
-    /// How often, each of them.
+    /// The interval at which each publisher's channel is closed.
     pub(super) every: Field<DurationText>,
-    /// `clean`: the client closes the channel. `error`: it asks for a queue that does not exist, so that the broker
-    /// does. `half`: it closes the channel in the middle of a message, for which the broker closes the connection.
+    /// `clean`: the client closes the channel. `error`: the client refers to a missing queue, so the broker closes the
+    /// channel. `half`: the client closes the channel in the middle of a message, so the broker closes the connection.
     /// Default `clean`.
     pub(super) how: Field<Name<names::ChannelEndName>>,
 }
@@ -382,7 +383,7 @@ pub(super) struct ChannelCloseTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["client"]))]
 pub(super) struct PublisherTable {
-    /// A name among publishers.
+    /// The name of a publisher group.
     pub(super) client: Field<String>,
 }
 
@@ -391,7 +392,7 @@ pub(super) struct PublisherTable {
 #[schemars(extend("required" = ["queue", "to"]))]
 pub(super) struct TransferTable {
     pub(super) queue: Field<String>,
-    /// Who leads from then on: a target that means one node.
+    /// The new leader. The target must select a single node.
     pub(super) to: Field<TargetText>,
 }
 
@@ -400,7 +401,7 @@ pub(super) struct TransferTable {
 #[schemars(extend("required" = ["queue", "node"]))]
 pub(super) struct VoterTable {
     pub(super) queue: Field<String>,
-    /// Whose vote: a target that means one node.
+    /// The voter to add or remove. The target must select a single node.
     pub(super) node: Field<TargetText>,
 }
 
@@ -408,6 +409,6 @@ pub(super) struct VoterTable {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["node"]))]
 pub(super) struct MemberTable {
-    /// A target that means one node; `spare` is the first one that no step before it lets join.
+    /// The single node to add or remove. In `add-member`, `spare` selects the first spare that no earlier step adds.
     pub(super) node: Field<TargetText>,
 }

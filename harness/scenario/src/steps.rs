@@ -1,4 +1,4 @@
-//! The steps of the timeline: exactly one action each, with targets that exist, at a time that comes.
+//! Validates timeline steps. Each needs exactly one action, existing targets and a start time within the run.
 
 use std::{collections::BTreeSet, ops::Range, time::Duration};
 
@@ -29,7 +29,7 @@ pub(super) struct Steps<'a> {
     pub(super) clients: &'a [String],
     pub(super) publishers: &'a [Publishers],
     pub(super) run: &'a Run,
-    /// Spares that a step lets join.
+    /// The spare nodes that earlier `add-member` steps have used.
     pub(super) joining: BTreeSet<NodeId>,
 }
 
@@ -54,7 +54,7 @@ impl Steps<'_> {
         {
             self.problems.add(
                 &field.span,
-                "a step cannot last for no time",
+                "the duration of this step is zero",
                 "must be above 0",
                 Some("leave `for` out".into()),
             );
@@ -74,12 +74,12 @@ impl Steps<'_> {
                     }
             )
         {
-            let message = format!("`{}` has its own end", action.kind());
-            self.problems.add(&field.span, message, "so it cannot last", Some("leave `for` out".into()));
+            let message = format!("`{}` does not accept `for`", action.kind());
+            self.problems.add(&field.span, message, "this action ends by itself", Some("leave `for` out".into()));
         }
         let Begins { at: begins, trigger, repeat } = begins?;
         Some(Step {
-            number: u32::try_from(position + 1).expect("a file holds fewer steps"),
+            number: u32::try_from(position + 1).expect("the step number fits in u32"),
             line: line_of(self.text, at.span.start),
             span: at.span.clone(),
             at: begins,
@@ -91,7 +91,7 @@ impl Steps<'_> {
         })
     }
 
-    /// The one action of a step.
+    /// Parses the action of a step. Reports a step that has no action or more than one.
     fn action(&mut self, at: &At<StepTable>) -> Option<Action<Vec<Target>>> {
         let StepTable {
             at: _,
@@ -188,7 +188,7 @@ impl Steps<'_> {
         .filter_map(|(name, span)| Some((name, span?)))
         .collect();
         if given.is_empty() {
-            // What was meant as the action may have been reported already.
+            // A misspelled or invalid action may have been reported already.
             if !self.problems.any_within(&at.span) {
                 let help = format!("add one of {ACTIONS}");
                 self.problems.add(&at.span, "this step does nothing", "no action here", Some(help));
@@ -256,8 +256,8 @@ impl Steps<'_> {
             }
             (None, None) if ring.0.is_some() && bridge.0.is_none() => {
                 if self.roles.nodes < 4 {
-                    let help = "with fewer nodes all hear each other; add nodes, or use `isolate`".to_owned();
-                    self.problems.add(&at.span, "a ring has four nodes at least", "too few nodes", Some(help));
+                    let help = "a smaller ring is fully connected; add nodes, or use `isolate`".to_owned();
+                    self.problems.add(&at.span, "a ring needs at least four nodes", "too few nodes", Some(help));
                 }
                 return Some(Partition::Ring);
             }
@@ -271,7 +271,7 @@ impl Steps<'_> {
                     halves.value.iter().map(|part| self.list(&part.value, &part.span)).collect();
                 if parts.len() < 2 {
                     let help = "write two lists, such as `halves = [[\"n1\"], [\"n2\", \"n3\"]]`".to_owned();
-                    self.problems.add(&halves.span, "a partition has at least two parts", "too few", Some(help));
+                    self.problems.add(&halves.span, "a partition needs at least two parts", "too few", Some(help));
                 }
                 let parts: Vec<Vec<Target>> = parts.into_iter().collect::<Option<_>>()?;
                 self.disjoint(&parts, &halves.span);
@@ -285,7 +285,7 @@ impl Steps<'_> {
         }
     }
 
-    /// Reports a target that stands in two parts of a partition.
+    /// Reports a target that appears in two parts of a partition.
     fn disjoint(&mut self, parts: &[Vec<Target>], span: &Range<usize>) {
         let drawn = |target: &Target| matches!(target, Target::Any | Target::OneFollower(_));
         for (index, part) in parts.iter().enumerate() {
@@ -295,7 +295,7 @@ impl Steps<'_> {
                 self.problems.add(
                     span,
                     "the parts of this partition overlap",
-                    "a target stands in two parts",
+                    "a target appears in two parts",
                     Some(help),
                 );
                 return;
@@ -326,7 +326,7 @@ impl Steps<'_> {
         }
     }
 
-    /// The name of a group of clients.
+    /// Returns the name of a client group, or reports that the group does not exist.
     pub(super) fn group(&mut self, client: &At<String>) -> Option<String> {
         if self.clients.contains(&client.value) {
             return Some(client.value.clone());
@@ -338,7 +338,7 @@ impl Steps<'_> {
         None
     }
 
-    /// The name of a group of publishers.
+    /// Returns the name of a publisher group, or reports that there is no such publisher group.
     pub(super) fn publishing_group(&mut self, client: &At<String>) -> Option<String> {
         let group = self.group(client)?;
         let known: Vec<&str> = self.publishers.iter().map(|group| group.name.as_str()).collect();
@@ -349,22 +349,22 @@ impl Steps<'_> {
             Some(_) => format!("name one of {}", known.join(", ")),
             None => "the scenario has no publishers".to_owned(),
         };
-        self.problems.add(&client.span, format!("`{group}` does not publish"), "no group of publishers", Some(help));
+        self.problems.add(&client.span, format!("`{group}` does not publish"), "not a publisher group", Some(help));
         None
     }
 
     pub(super) fn one_key_of(&mut self, both: bool, span: &Range<usize>, what: &str, keys: &str) {
         if both {
             let help = "write one step for each".to_owned();
-            self.problems.add(span, format!("{what} has either {keys}"), "more than one is here", Some(help));
+            self.problems.add(span, format!("{what} needs exactly one of {keys}"), "more than one is set", Some(help));
         } else if !self.problems.any_within(span) {
-            self.problems.add(span, format!("{what} has either {keys}"), "neither is here", None);
+            self.problems.add(span, format!("{what} needs exactly one of {keys}"), "none is set", None);
         }
     }
 
     fn restarts_something(&mut self, step: &Step, before: &[Step]) {
         let takes_down = |earlier: &Step| {
-            // What happens to its disk may make a node give up by itself.
+            // Disk faults count too, because they can make a node exit.
             matches!(
                 earlier.action,
                 Action::Kill { .. }
@@ -401,7 +401,7 @@ impl Steps<'_> {
         match text::duration_range(&at.value.0) {
             Ok(spread) => Some(spread),
             Err(wrong) => {
-                self.problems.add(&at.span, "this is no duration", wrong.what, Some(wrong.help));
+                self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help));
                 None
             }
         }

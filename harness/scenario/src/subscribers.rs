@@ -1,4 +1,4 @@
-//! `[[subscribers]]`: clients with temporary queues of their own.
+//! `[[subscribers]]`: clients that each declare and consume temporary queues.
 
 use std::time::Duration;
 
@@ -14,21 +14,22 @@ use super::{
     write::{line, list, quoted, times},
 };
 
-/// A group of equal clients that each use one temporary queue after the other.
+/// A group of clients that each use a series of temporary queues.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Subscribers {
     pub name: String,
     pub count: u32,
-    /// At least one.
+    /// The kinds of temporary queue to choose from. Never empty.
     pub kinds: Vec<Kind>,
-    /// For how long messages are published to a queue.
+    /// How long messages are published to each temporary queue.
     pub stay: Spread<Duration>,
-    /// Messages per virtual second, each.
+    /// Messages per virtual second, per client.
     pub rate: f64,
     pub node: Placement,
 }
 
-/// Clients that declare a temporary queue, receive what they publish to it through another node, leave, and see it go.
+/// Clients that declare a temporary queue, publish to it through another node and consume the messages. Each client
+/// then leaves and checks that the queue is deleted.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["name"]))]
@@ -38,11 +39,11 @@ pub(super) struct SubscribersTable {
     /// How many clients. Default 1.
     #[schemars(range(min = 1, max = 1000))]
     count: Field<u32>,
-    /// The kinds of queue, of which one is drawn each time. Default: all.
+    /// The kinds of temporary queue. One is chosen at random for each new queue. Default: all.
     kinds: Vec<At<Name<names::TemporaryName>>>,
     /// For how long messages are published to each queue: a duration or a range. Default 500ms..4s.
     stay: Field<DurationRangeText>,
-    /// Messages per virtual second, each client. Default 20.
+    /// Messages per virtual second, per client. Default 20.
     #[schemars(range(min = 1, max = 1000))]
     rate: Field<f64>,
     /// Which node to connect to: a target, or `"spread"` over all. Default spread.

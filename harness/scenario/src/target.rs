@@ -1,4 +1,4 @@
-//! Whom a step or a client means: by role, by chance, or by name.
+//! Targets select the nodes for a step or a client: by role, at random, or by name.
 
 use std::ops::Range;
 
@@ -10,31 +10,31 @@ use super::Queue;
 /// A target as the scenario names it. Queues are indices into [`super::Scenario::queues`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// `leader:Q`: whoever leads the queue when the step begins.
+    /// `leader:Q`: the leader of the queue when the step starts.
     Leader(usize),
-    /// `followers:Q`: the queue's other voters.
+    /// `followers:Q`: all voters of the queue except the leader.
     Followers(usize),
-    /// `one-follower:Q`: one of them, drawn.
+    /// `one-follower:Q`: a random follower of the queue.
     OneFollower(usize),
-    /// `one-learner:Q`: one of the nodes that follow the queue without a vote, drawn.
+    /// `one-learner:Q`: a random learner (non-voting replica) of the queue.
     OneLearner(usize),
-    /// Just more than half of the nodes, drawn.
+    /// A random majority of the nodes, as small as possible.
     Majority,
-    /// Just less than half of the nodes, drawn; none in a cluster of one or two.
+    /// A random minority of the nodes, as large as possible. Empty in a cluster of one or two nodes.
     Minority,
     All,
-    /// Any one node, drawn.
+    /// One random node.
     Any,
-    /// `n2`.
+    /// A specific node, such as `n2`.
     Node(NodeId),
 }
 
-/// Targets that name a queue.
+/// The targets that take a queue name, as in `leader:Q`.
 const OF_QUEUE: [&str; 4] = ["leader", "followers", "one-follower", "one-learner"];
-/// Targets that stand alone.
+/// The targets that take no argument.
 const ALONE: [&str; 5] = ["majority", "minority", "all", "any", "spare"];
 
-/// What targets can refer to in one scenario.
+/// The queues and nodes that targets can refer to in a scenario.
 #[derive(Clone, Copy)]
 pub(super) struct Roles<'a> {
     pub(super) queues: &'a [Queue],
@@ -43,7 +43,7 @@ pub(super) struct Roles<'a> {
 }
 
 impl Roles<'_> {
-    /// What `text` means; `None` after reporting that it means nothing.
+    /// Parses a target. Reports a problem and returns `None` if it is invalid.
     pub(super) fn target(&self, text: &str, span: &Range<usize>, problems: &mut Problems) -> Option<Target> {
         if let Some((role, queue)) = text.split_once(':') {
             return self.of_queue(text, role, queue, span, problems);
@@ -61,7 +61,7 @@ impl Roles<'_> {
             "majority" => Some(Target::Majority),
             "minority" if self.nodes < 3 => {
                 let label = format!("a cluster of {} has none", self.nodes);
-                problems.add(span, "`minority` is nobody", label, Some("name a node, or `any`".into()));
+                problems.add(span, "`minority` selects no nodes", label, Some("name a node, or `any`".into()));
                 None
             }
             "minority" => Some(Target::Minority),
@@ -105,7 +105,7 @@ impl Roles<'_> {
             return Some(Target::Leader(index));
         }
         if role == "one-learner" {
-            // Without one at the beginning there may be one later: a queue can shrink.
+            // Valid even if the queue starts without learners, because `shrink` can create one later.
             return Some(Target::OneLearner(index));
         }
         if self.queues[index].group_size < 2 {
@@ -123,7 +123,7 @@ impl Roles<'_> {
         let known = of_queue.iter().chain(&nodes).map(String::as_str).chain(ALONE);
         match closest(text, known) {
             Some(name) => format!("did you mean `{name}`?"),
-            // The role alone is right, the queue was forgotten.
+            // The text may be a role without its `:QUEUE` suffix.
             None => match (closest(text, OF_QUEUE), self.queues.first()) {
                 (Some(role), Some(queue)) => format!("did you mean `{role}:{}`?", queue.name),
                 _ => "targets are leader:Q, followers:Q, one-follower:Q, one-learner:Q, majority, minority, all, any, \

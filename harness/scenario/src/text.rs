@@ -1,15 +1,15 @@
-//! Values that are written as strings: durations, sizes, ranges, limits.
+//! Parsers for values that are written as strings: durations, sizes, ranges and limits.
 //!
-//! Each parser returns the value, or what is wrong with the text and how to write it.
+//! Each parser returns the value, or an error with a suggested fix.
 
 use std::time::Duration;
 
 use super::{Comparison, Limit, Metric, Spread};
 
-/// Why a text is no value.
+/// The error for a string that cannot be parsed as a value.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Wrong {
-    /// Stands under the caret.
+    /// The text shown under the highlighted source span.
     pub what: String,
     pub help: String,
 }
@@ -20,7 +20,7 @@ impl Wrong {
     }
 }
 
-/// Units of time: the name, other spellings that people try, the number of nanoseconds.
+/// The time units, as (name, spellings that get a correction hint, nanoseconds).
 const TIME_UNITS: [(&str, &[&str], u64); 6] = [
     ("ns", &["nanos", "nanosecond", "nanoseconds", "nsec"], 1),
     ("us", &["µs", "micros", "microsecond", "microseconds", "usec"], 1_000),
@@ -37,7 +37,7 @@ const SIZE_UNITS: [(&str, &[&str], u64); 4] = [
     ("GiB", &["g", "gb", "gib", "gigabyte", "gigabytes"], 1024 * 1024 * 1024),
 ];
 
-/// `5s`, `1.5ms`. At most a year.
+/// Parses a duration such as `5s` or `1.5ms`. The maximum is one year.
 pub(crate) fn duration(text: &str) -> Result<Duration, Wrong> {
     let nanos = quantity(text, "duration", "5s", &TIME_UNITS, "ns, us, ms, s, min, h")?;
     if nanos > 365.0 * 24.0 * 3_600e9 {
@@ -46,23 +46,23 @@ pub(crate) fn duration(text: &str) -> Result<Duration, Wrong> {
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
-/// `90s`, `10m`, `1h`: of wall time, where nobody means metres by `m`.
+/// Parses a wall-clock time budget such as `90s`, `10m` or `1h`. Unlike [`duration`], it accepts `m` for minutes.
 pub fn budget(text: &str) -> Result<Duration, Wrong> {
     let minutes = text.strip_suffix('m').filter(|number| number.parse::<f64>().is_ok());
     duration(&minutes.map_or(text.to_owned(), |minutes| format!("{minutes}min")))
 }
 
-/// `5s` or `1ms..15ms`.
+/// Parses a duration or a range, such as `5s` or `1ms..15ms`.
 pub(super) fn duration_range(text: &str) -> Result<Spread<Duration>, Wrong> {
     range(text, duration)
 }
 
-/// `1KiB` or `64B..4KiB`, in bytes.
+/// Parses a size or a range, such as `1KiB` or `64B..4KiB`, into bytes.
 pub(super) fn size_range(text: &str) -> Result<Spread<u64>, Wrong> {
     range(text, bytes)
 }
 
-/// The same, with what is wrong in a sentence.
+/// Parses a size such as `1KiB` into bytes. The error is a single line that includes the help text.
 pub fn bytes_of(text: &str) -> Result<u64, String> {
     bytes(text).map_err(|wrong| format!("{}: {}", wrong.what, wrong.help))
 }
@@ -75,7 +75,7 @@ fn bytes(text: &str) -> Result<u64, Wrong> {
     Ok(bytes as u64)
 }
 
-/// `< 400ms`, or `> 100` for a throughput.
+/// Parses a limit for `metric`, such as `< 400ms`, or `> 100` for a throughput.
 pub fn limit(metric: Metric, text: &str) -> Result<(Comparison, Limit), Wrong> {
     let operators = [
         ("<=", Comparison::LessOrEqual),
@@ -109,7 +109,7 @@ fn range<T: Copy + PartialOrd>(text: &str, one: impl Fn(&str) -> Result<T, Wrong
     let Some((min, max)) = text.split_once("..") else {
         return one(text).map(Spread::exactly);
     };
-    // Rust's inclusive form means the same here.
+    // Accept `..=` as a synonym of `..`.
     let spread = Spread { min: one(min.trim())?, max: one(max.trim_start_matches('=').trim())? };
     if spread.min > spread.max {
         let help = format!("write `\"{}..{}\"`", max.trim(), min.trim());
@@ -118,7 +118,7 @@ fn range<T: Copy + PartialOrd>(text: &str, one: impl Fn(&str) -> Result<T, Wrong
     Ok(spread)
 }
 
-/// A number with a unit, as a number of the smallest unit.
+/// Parses a number with a unit and converts it to the smallest unit.
 fn quantity(text: &str, what: &str, example: &str, units: &[(&str, &[&str], u64)], known: &str) -> Result<f64, Wrong> {
     let end = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
     let (digits, unit) = text.split_at(end);
@@ -136,7 +136,7 @@ fn quantity(text: &str, what: &str, example: &str, units: &[(&str, &[&str], u64)
     }
     let spelled = unit.trim().to_lowercase();
     if spelled.is_empty() && what == "size" && number == 0.0 {
-        return Err(Wrong::new("a size is above 0, with a unit", format!("write it like `\"{example}\"`")));
+        return Err(Wrong::new("a size must be above 0 and have a unit", format!("write it like `\"{example}\"`")));
     }
     if spelled.is_empty() {
         let (small, large) = if what == "duration" { ("ms", "s") } else { ("B", "KiB") };
@@ -145,7 +145,7 @@ fn quantity(text: &str, what: &str, example: &str, units: &[(&str, &[&str], u64)
     let meant = units.iter().find(|(name, others, _)| spelled == name.to_lowercase() || others.contains(&&*spelled));
     match meant {
         Some((name, _, _)) => Err(Wrong::new(
-            format!("not how a {what} is written here (units: {known})"),
+            format!("unsupported spelling of a {what} unit (units: {known})"),
             format!("write `\"{digits}{name}\"`"),
         )),
         None => Err(Wrong::new(

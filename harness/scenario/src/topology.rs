@@ -1,4 +1,4 @@
-//! Exchanges, and the clients that change queues and bindings.
+//! Validates exchanges, bindings, publisher routes and admin clients.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,8 +11,8 @@ use super::{
 };
 
 impl Scenario {
-    /// Whether queues, exchanges and bindings are made by a client of the harness at the start, since some other client
-    /// relies on what it has not declared.
+    /// Returns whether Ferret must declare the topology before the load, because a client depends on a queue, exchange
+    /// or binding that it does not declare.
     pub fn needs_setup(&self) -> bool {
         let declare = self.publishers.iter().map(|group| group.declare);
         let declare = declare.chain(self.consumers.iter().map(|group| group.declare));
@@ -26,7 +26,7 @@ impl Scenario {
     }
 }
 
-/// The exchanges that every broker has from the start.
+/// The exchanges that every broker predeclares.
 const OWN: [(&str, ExchangeKind); 5] = [
     ("amq.direct", ExchangeKind::Direct),
     ("amq.fanout", ExchangeKind::Fanout),
@@ -35,13 +35,14 @@ const OWN: [(&str, ExchangeKind); 5] = [
     ("amq.match", ExchangeKind::Headers),
 ];
 
-/// What the broker's own exchange of that name is.
+/// Returns the type of the built-in exchange `name`, if there is one.
 pub(super) fn own_kind(name: &str) -> Option<ExchangeKind> {
     OWN.iter().find(|(own, _)| *own == name).map(|(_, kind)| *kind)
 }
 
 impl Checker<'_> {
-    /// `earlier` are the exchanges before it, which it may send messages on to.
+    /// Validates an exchange. `earlier` holds the exchanges defined before it, which are the only ones that it may
+    /// route to.
     pub(super) fn exchange(&mut self, table: &ExchangeTable, queues: &[&str], earlier: &[Exchange]) -> Exchange {
         let name = self.name_there(&table.name, "an exchange");
         let kind = named(&table.kind, |name| ExchangeKind::from_name(name).ok()).unwrap_or(ExchangeKind::Direct);
@@ -53,9 +54,9 @@ impl Checker<'_> {
                 Some(own) => {
                     (format!("`{name}` is a {} exchange", own.name()), format!("write `type = \"{}\"`", own.name()))
                 }
-                None => (format!("`{name}` is no name for an exchange of a client"), "choose another".to_owned()),
+                None => (format!("`{name}` is a reserved exchange name"), "choose another name".to_owned()),
             };
-            self.problems.add(&at.span, message, "the broker keeps `amq.` for itself", Some(help));
+            self.problems.add(&at.span, message, "the prefix `amq.` is reserved for built-in exchanges", Some(help));
         }
         let plain = table.queues.iter().map(|at| Binding::of(self.queue(&Field(Some(at.clone())), queues)));
         let mut bindings: Vec<Binding> = plain.collect();
@@ -84,20 +85,20 @@ impl Checker<'_> {
         }
     }
 
-    /// An exchange that messages go on to, and the queues that they can get to there.
+    /// Looks up a destination exchange. Returns its index and the queues reachable from it.
     fn next_exchange(&mut self, field: &Field<String>, earlier: &[Exchange]) -> Option<(usize, BTreeSet<usize>)> {
         let Field(Some(at)) = field else { return None };
         let Some(next) = earlier.iter().position(|exchange| exchange.name == at.value) else {
-            let message = format!("no exchange `{}` stands before this one", at.value);
-            let help = "exchanges stand in the order in which they can be made: first those that others send to";
-            self.problems.add(&at.span, message, "not known yet", Some(help.to_owned()));
+            let message = format!("no exchange `{}` is defined before this one", at.value);
+            let help = "define a destination exchange before any exchange that routes to it";
+            self.problems.add(&at.span, message, "not defined yet", Some(help.to_owned()));
             return None;
         };
         let reached: BTreeSet<usize> = earlier[next].bindings.iter().map(|binding| binding.queue).collect();
         if reached.is_empty() {
             let help = format!("add `queues` or `bindings` to `{}`", at.value);
-            let message = format!("`{}` leads to no queue", at.value);
-            self.problems.add(&at.span, message, "messages would end there", Some(help));
+            let message = format!("`{}` does not route to any queue", at.value);
+            self.problems.add(&at.span, message, "messages would be unroutable", Some(help));
         }
         Some((next, reached))
     }
@@ -106,17 +107,22 @@ impl Checker<'_> {
         let At { value: BindingTable { queue, exchange, key, headers, matching }, span } = table;
         let by_headers = kind == ExchangeKind::Headers;
         if !by_headers && (!headers.is_empty() || matching.0.is_some()) {
-            let help = "write `type = \"headers\"` for the exchange, or leave them out".to_owned();
-            let message = format!("a {} exchange does not look at headers", kind.name());
-            self.problems.add(span, message, "this binding asks for some", Some(help));
+            let help = "write `type = \"headers\"` for the exchange, or remove `headers` and `match`".to_owned();
+            let message = format!("a {} exchange ignores headers", kind.name());
+            self.problems.add(span, message, "this binding matches on headers", Some(help));
         }
         if let (Field(Some(at)), ExchangeKind::Fanout | ExchangeKind::Headers) = (key, kind) {
-            let message = format!("a {} exchange does not look at routing keys", kind.name());
-            self.problems.add(&at.span, message, "nothing is compared with this", Some("leave `key` out".into()));
+            let message = format!("a {} exchange ignores routing keys", kind.name());
+            self.problems.add(&at.span, message, "this key is unused", Some("leave `key` out".into()));
         }
         if queue.0.is_some() == exchange.0.is_some() {
             let help = "write `queue = \"orders\"`, or `exchange` with the name of another one".to_owned();
-            self.problems.add(span, "a binding leads to a queue or to an exchange", "one of the two", Some(help));
+            self.problems.add(
+                span,
+                "a binding needs exactly one destination",
+                "set either `queue` or `exchange`",
+                Some(help),
+            );
         }
         let key = match (&key.0, &exchange.0, kind) {
             (None, Some(_), ExchangeKind::Topic) => Some("#".to_owned()),
@@ -124,8 +130,8 @@ impl Checker<'_> {
                 let help = "add `key`".to_owned();
                 self.problems.add(
                     &at.span,
-                    "which messages go on there?",
-                    "a direct exchange asks for a key",
+                    "this binding has no routing key",
+                    "a direct exchange requires a key",
                     Some(help),
                 );
                 None
@@ -137,51 +143,51 @@ impl Checker<'_> {
         Binding { queue: self.queue(queue, queues), wanted, any, way: Way::Straight }
     }
 
-    /// What `publishers` have their messages routed by, and whether that leads to their queue.
+    /// Returns the routing key and headers of a publisher group, and reports options that conflict with them.
     pub(super) fn routing(&mut self, table: &PublishersTable) -> Routing {
         let PublishersTable { key, headers, exchange, properties, expires, .. } = table;
         if let (Field(Some(at)), None) = (key, &exchange.0) {
             let help = "add `exchange` with the name of one of the `[[exchanges]]`".to_owned();
             let message = "the default exchange routes by the name of the queue";
-            self.problems.add(&at.span, message, "this key would lead elsewhere", Some(help));
+            self.problems.add(&at.span, message, "`key` requires `exchange`", Some(help));
         }
         if let (Field(Some(at)), true) =
             (properties, properties.or(false) && !(headers.is_empty() && expires.0.is_none()))
         {
             let help = "leave `properties` out, or `headers` and `expires`".to_owned();
-            let message = "messages with `properties` have headers and an expiration of their own making";
-            self.problems.add(&at.span, message, "these publishers ask for others", Some(help));
+            let message = "`properties` generates its own headers and expiration";
+            self.problems.add(&at.span, message, "conflicts with `headers` or `expires`", Some(help));
         }
         Routing { key: key.0.as_ref().map(|at| at.value.clone()), headers: headers.clone() }
     }
 
-    /// Whether what publishers send gets to their queue, in time for the final drain.
+    /// Reports publishers whose messages cannot reach their queue before the final drain ends.
     pub(super) fn ways(&mut self, tables: &[At<PublishersTable>], scenario: &Scenario) {
         for (At { value: table, span }, group) in tables.iter().zip(&scenario.publishers) {
             let Publishers { queue, exchange, routing, delay, .. } = group;
             let index = exchange.unwrap_or_default();
             let exchange = exchange.map(|exchange| &scenario.exchanges[exchange]);
             if let (Field(Some(at)), true) = (&table.exchange, exchange.is_some_and(|exchange| exchange.internal)) {
-                let help = "name one that is bound to it, or leave `internal` out there".to_owned();
+                let help = "publish to an exchange that routes to it, or remove `internal` from it".to_owned();
                 let message = format!("no client can publish to `{}`", at.value);
                 self.problems.add(&at.span, message, "it is internal", Some(help));
             }
             if let (Field(Some(at)), Some(delay)) = (&table.delay, delay) {
                 if !exchange.is_some_and(|exchange| exchange.delayed) {
                     let help = "publish through one of the `[[exchanges]]` with `delayed = true`".to_owned();
-                    let message = "only a delayed exchange keeps messages for later";
-                    self.problems.add(&at.span, message, "nobody would look at this", Some(help));
+                    let message = "`delay` requires a delayed exchange";
+                    self.problems.add(&at.span, message, "this delay would be ignored", Some(help));
                 } else if *delay >= scenario.run.drain {
-                    let help = "write less than `drain` under `[run]`, or raise that".to_owned();
-                    let message = "the final drain would be over before the last messages come";
-                    self.problems.add(&at.span, message, "it takes too long", Some(help));
+                    let help = "shorten `delay`, or raise `drain` under `[run]`".to_owned();
+                    let message = "the final drain would end before the last messages arrive";
+                    self.problems.add(&at.span, message, "must be shorter than `drain`", Some(help));
                 }
             }
             let begins = group.start.unwrap_or_default();
             if let (Field(Some(at)), true) = (&table.start, begins >= group.until.unwrap_or(scenario.run.duration)) {
-                let help = "let them begin earlier, or publish for longer".to_owned();
+                let help = "lower `start`, or raise `until` or the run's `duration`".to_owned();
                 let message = format!("`{}` would never publish", group.name);
-                self.problems.add(&at.span, message, "all is over by then", Some(help));
+                self.problems.add(&at.span, message, "publishing has ended by this time", Some(help));
             }
             let Some(exchange) = exchange.filter(|exchange| exchange.routes_by_more() || routing.key.is_some()) else {
                 continue;
@@ -194,48 +200,52 @@ impl Checker<'_> {
                     _ => format!("the key `{key}`"),
                 };
                 let message =
-                    format!("`{}` leads nothing with {what} to `{}`", exchange.name, scenario.queues[*queue].name);
-                let help = "add one to the exchange's `bindings`, or name another `queue`".to_owned();
-                self.problems.add(span, message, "no binding takes it", Some(help));
+                    format!("`{}` does not route {what} to `{}`", exchange.name, scenario.queues[*queue].name);
+                let help = "add a matching entry to the exchange's `bindings`, or name another `queue`".to_owned();
+                self.problems.add(span, message, "no binding matches", Some(help));
             }
         }
     }
 
-    /// Whether admins bind and unbind only where nothing else depends on it.
+    /// Reports admins that would delete or rebind a queue or exchange that other routes depend on.
     pub(super) fn left_alone(&mut self, tables: &[At<AdminsTable>], scenario: &Scenario) {
         for (At { value: table, .. }, group) in tables.iter().zip(&scenario.admins) {
             let (Field(Some(at)), Some(exchange)) = (&table.exchange, group.exchange) else { continue };
             let Exchange { name, delayed, .. } = &scenario.exchanges[exchange];
             if group.requests.contains(&Request::DeleteExchange) && (*delayed || name.starts_with("amq.")) {
-                let label =
-                    if *delayed { "what it keeps for later would go with it" } else { "it is the broker's own" };
+                let label = if *delayed { "its delayed messages would be lost" } else { "it is a built-in exchange" };
                 let help = "let admins delete another exchange".to_owned();
                 self.problems.add(&at.span, format!("`{name}` cannot be deleted"), label, Some(help));
             }
             let on = scenario.exchanges[exchange].bindings.iter().any(|binding| binding.way != Way::Straight);
             if group.requests.iter().any(|request| request.binds()) && (on || scenario.is_sent_to(exchange)) {
-                let message = format!("`{}` is on the way between other exchanges or queues", at.value);
-                let help = "let admins change only an exchange that nobody but clients publishes to".to_owned();
+                let message = format!("`{}` is part of an exchange-to-exchange or dead-letter route", at.value);
+                let help = "choose an exchange that only routes from clients directly to queues".to_owned();
                 self.problems.add(&at.span, message, "its bindings must stay as they are", Some(help));
             }
         }
         for (At { value: table, .. }, group) in tables.iter().zip(&scenario.admins) {
             let deletes = group.requests.iter().any(|request| request.deletes());
             if let (true, Field(Some(at)), Some(exchange)) = (deletes, &table.queue, scenario.straying(group.queue)) {
-                let message = format!("without `{}`, its messages would go astray", at.value);
+                let message = format!("deleting `{}` would divert its messages", at.value);
                 let label = format!("`{}` would send them to its alternate exchange", exchange.name);
-                let help = "let admins purge it, or delete another one".to_owned();
+                let help = "use `purge`, or delete another queue".to_owned();
                 self.problems.add(&at.span, message, label, Some(help));
             }
         }
     }
 
-    /// The definitions that a scenario names are written into its text as its file is read.
+    /// Reports a remaining `definitions` key. The key is expanded only when the scenario is loaded from a file.
     pub(super) fn unread(&mut self, table: &ClusterTable) {
         if let Field(Some(at)) = &table.definitions {
-            let help = "give this scenario as a file of its own, beside them".to_owned();
+            let help = "save the scenario as a file next to the definitions, and pass its path".to_owned();
             let message = format!("`{}` was not read", at.value);
-            self.problems.add(&at.span, message, "only files can name others", Some(help));
+            self.problems.add(
+                &at.span,
+                message,
+                "`definitions` works only in a scenario that is loaded from a file",
+                Some(help),
+            );
         }
     }
 
@@ -255,7 +265,7 @@ impl Checker<'_> {
             if let Some(at) = binding {
                 let message = format!("`{}` needs an exchange", at.value.text);
                 let help = "add `exchange` with the name of one of the `[[exchanges]]`".to_owned();
-                self.problems.add(&at.span, message, "to which exchange?", Some(help));
+                self.problems.add(&at.span, message, "`exchange` is not set", Some(help));
             }
         }
         Admins {
@@ -285,12 +295,12 @@ impl Checker<'_> {
         found
     }
 
-    /// When clients stop, or begin, since the start of the load.
+    /// Parses an optional time relative to the start of the load, such as `start` or `until`.
     pub(super) fn until(&mut self, field: &Field<DurationText>) -> Option<Duration> {
         self.within(field, (Duration::from_millis(1), Duration::from_secs(86_400)))
     }
 
-    /// A time that may be left out.
+    /// Parses an optional duration that must be within `bounds`.
     pub(super) fn within(&mut self, field: &Field<DurationText>, bounds: (Duration, Duration)) -> Option<Duration> {
         field.0.is_some().then(|| self.times(field, super::Spread::exactly(bounds.0), bounds).min)
     }

@@ -1,4 +1,4 @@
-//! When a step begins: at a time, again and again, or once something has happened.
+//! The start conditions of a step: a fixed time, a repeating interval, a message count or an event.
 
 use std::{ops::Range, time::Duration};
 
@@ -13,23 +13,23 @@ use super::{
     values::{At, EventText, Field},
 };
 
-/// What a step waits for instead of a time.
+/// A condition that starts a step, as an alternative to a fixed time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trigger {
-    /// So many since the run began.
+    /// The counter has reached this value, counted from the start of the run.
     Reached(Tally, u64),
-    /// It happened since the load began.
+    /// The event has occurred since the start of the load.
     Happened(Happening),
 }
 
-/// What is counted over all clients and queues.
+/// A message counter, summed over all clients and queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tally {
-    /// Publishes handed to a socket.
+    /// Publishes written to a socket.
     Published,
-    /// Publishes that their publisher was told are safe.
+    /// Publishes whose confirm reached the publisher.
     Confirmed,
-    /// Deliveries and messages got, redeliveries too.
+    /// Messages received by consumers or with `basic.get`, including redeliveries.
     Delivered,
     /// Acks that clients sent.
     Acked,
@@ -49,64 +49,64 @@ impl Tally {
     }
 }
 
-/// Something that happens in a run. Queues are indices into [`super::Scenario::queues`].
+/// An event that can trigger a step. Queues are indices into [`super::Scenario::queues`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Happening {
-    /// Another node than before leads the queue.
+    /// A different node became the leader of the queue.
     LeaderChanged(usize),
-    /// A message of the queue went out again, flagged as redelivered.
+    /// The queue delivered a message with the redelivered flag.
     Redelivered(usize),
     /// A replica of the queue received a snapshot from its leader.
     SnapshotInstalled(usize),
-    /// A replica cut the queue's log behind a snapshot.
+    /// A replica compacted the queue's log after a snapshot.
     Compacted(usize),
-    /// The node's process ended, by a fault or by itself; `None`: that of any node.
+    /// The node's process was killed or exited. `None` matches any node.
     Down(Option<NodeId>),
-    /// The node's process was started again; `None`: that of any node.
+    /// The node's process restarted. `None` matches any node.
     Restarted(Option<NodeId>),
-    /// A client of the group lost its connection and made another.
+    /// A client of the group lost its connection and reconnected.
     Reconnected(String),
 }
 
-/// What `when` may wait for, as a person writes it, and what it means.
+/// The syntax and description of each event that `when` accepts.
 pub const HAPPENINGS: [(&str, &str); 7] = [
-    ("leader-changed:QUEUE", "another node than before leads the queue"),
-    ("redelivered:QUEUE", "a message of the queue goes out again, flagged as redelivered"),
+    ("leader-changed:QUEUE", "a different node becomes the leader of the queue"),
+    ("redelivered:QUEUE", "the queue delivers a message with the redelivered flag"),
     ("snapshot-installed:QUEUE", "a replica of the queue receives a snapshot from its leader"),
-    ("compacted:QUEUE", "a replica cuts the queue's log behind a snapshot"),
-    ("down:NODE", "the node's process ends, by a fault or by itself"),
+    ("compacted:QUEUE", "a replica compacts the queue's log after a snapshot"),
+    ("down:NODE", "the node's process is killed or exits"),
     ("restarted:NODE", "the node's process is started again"),
-    ("reconnected:CLIENTS", "a client of the group has lost its connection and makes another"),
+    ("reconnected:CLIENTS", "a client of the group reconnects after losing its connection"),
 ];
 
 const OF_QUEUE: [&str; 4] = ["leader-changed", "redelivered", "snapshot-installed", "compacted"];
 const OF_NODE: [&str; 2] = ["down", "restarted"];
 const OF_CLIENT: &str = "reconnected";
 
-/// A step that is done again and again.
+/// The schedule of a repeated step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Repeat {
-    /// From one beginning to the next, drawn for each.
+    /// The interval between consecutive starts, chosen at random for each repetition.
     pub every: Spread<Duration>,
-    /// How often at most.
+    /// The maximum number of times that the step runs.
     pub count: Option<u64>,
-    /// None begins after this.
+    /// No repetition starts at or after this time.
     pub until: Duration,
 }
 
-/// The most that one step may be repeated in a run.
+/// The maximum number of repetitions of one step in a run.
 const REPETITIONS_MAX: u128 = 1000;
 
-/// When a step begins.
+/// The start time, trigger and repetition of a step.
 pub(super) struct Begins {
-    /// Since the start of the load, or since the trigger.
+    /// The start time, relative to the start of the load or to the trigger.
     pub(super) at: Spread<Duration>,
     pub(super) trigger: Option<Trigger>,
     pub(super) repeat: Option<Repeat>,
 }
 
 impl Steps<'_> {
-    /// `None` after reporting what is wrong.
+    /// Parses the start condition of a step. Reports a problem and returns `None` if it is invalid.
     pub(super) fn begins(&mut self, step: &At<StepTable>) -> Option<Begins> {
         let StepTable { at, after, when, delay, every, count, until, .. } = &step.value;
         let given = [("at", span(at)), ("after", span(after)), ("when", span(when))];
@@ -115,7 +115,7 @@ impl Steps<'_> {
         given.sort_by_key(|(_, span)| span.start);
         if let [(first, _), (second, span), ..] = given[..] {
             let help = "write one of them; `delay` lets a step wait after `after` or `when`".to_owned();
-            let message = format!("this step has two beginnings: `{first}` and `{second}`");
+            let message = format!("this step has two start conditions: `{first}` and `{second}`");
             self.problems.add(span, message, format!("`{first}` is the first"), Some(help));
             return None;
         }
@@ -124,7 +124,12 @@ impl Steps<'_> {
                 let help = "add `at = \"5s\"`, `after = { confirmed = 1000 }`, `when = \"leader-changed:…\"`, or \
                             `every = \"5s\"`"
                     .to_owned();
-                self.problems.add(&step.span, "this step never begins", "neither `at`, `after` nor `when`", Some(help));
+                self.problems.add(
+                    &step.span,
+                    "this step has no start condition",
+                    "neither `at`, `after` nor `when`",
+                    Some(help),
+                );
             }
             return None;
         }
@@ -135,12 +140,17 @@ impl Steps<'_> {
         };
         if let (Some(_), Field(Some(every))) = (&trigger, every) {
             let help = "leave `every` out, or write `at`".to_owned();
-            self.problems.add(&every.span, "a step that waits for something begins once", "so no `every`", Some(help));
+            self.problems.add(
+                &every.span,
+                "a step with `after` or `when` cannot repeat",
+                "`every` is not allowed here",
+                Some(help),
+            );
             return None;
         }
         if let (None, Field(Some(delay))) = (&trigger, delay) {
             let help = "write a later `at`".to_owned();
-            self.problems.add(&delay.span, "only `after` and `when` have a `delay`", "neither is here", Some(help));
+            self.problems.add(&delay.span, "only `after` and `when` have a `delay`", "neither is set", Some(help));
             return None;
         }
         if let (None, Some(span)) = (&every.0, span(count).or(span(until))) {
@@ -184,22 +194,27 @@ impl Steps<'_> {
                     return None;
                 }
                 Err(wrong) => {
-                    self.problems.add(&at.span, "this is no duration", wrong.what, Some(wrong.help));
+                    self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help));
                     return None;
                 }
             },
         };
         if at.max >= until {
-            let help = "let it begin earlier".to_owned();
-            self.problems.add(span, "this step begins after its end", too_late(at.max), Some(help));
+            let help = "lower `at` or `every`, or raise `until` or `duration`".to_owned();
+            self.problems.add(span, "the first repetition starts too late", too_late(at.max), Some(help));
             return None;
         }
         let count = step.count.0.as_ref().map(|at| at.value);
         if let (Some(count), Field(Some(field))) = (count, &step.count) {
             let last = at.max + every.max * u32::try_from(count - 1).unwrap_or(u32::MAX);
             if last >= until {
-                let help = "write fewer, or leave `count` out: then there are as many as fit".to_owned();
-                self.problems.add(&field.span, "so many repetitions do not fit", too_late(last), Some(help));
+                let help = "lower `count`, or remove it to repeat as often as fits".to_owned();
+                self.problems.add(
+                    &field.span,
+                    "too many repetitions for the available time",
+                    too_late(last),
+                    Some(help),
+                );
                 return None;
             }
         } else if (until - at.min).as_nanos() / every.min.as_nanos() >= REPETITIONS_MAX {
@@ -211,14 +226,14 @@ impl Steps<'_> {
         Some(Repeat { every, count, until })
     }
 
-    /// A time that comes before the load ends.
+    /// Parses a start time, and reports it if it can fall after the end of the load.
     fn in_time(&mut self, field: &Field<super::values::DurationRangeText>) -> Option<Spread<Duration>> {
         let begins = self.range(field)?;
         if let Field(Some(at)) = field
             && begins.max >= self.run.duration
         {
             let label = format!("`duration` is {:?}", self.run.duration);
-            let help = "let it begin earlier, or raise `duration` under `[run]`".to_owned();
+            let help = "start the step earlier, or raise `duration` under `[run]`".to_owned();
             self.problems.add(&at.span, "this step begins after the end of the run", label, Some(help));
         }
         Some(begins)
@@ -261,11 +276,13 @@ impl Steps<'_> {
         } else {
             let known: Vec<&str> = OF_QUEUE.into_iter().chain(OF_NODE).chain([OF_CLIENT]).collect();
             let help = match (closest(event, known.iter().copied()), whom) {
-                (Some(name), "") => format!("did you mean `{name}`, with `:` and whom it happens to?"),
+                (Some(name), "") => {
+                    format!("did you mean `{name}`, followed by `:` and a queue, node or client group?")
+                }
                 (Some(name), whom) => format!("did you mean `{name}:{whom}`?"),
-                (None, _) => format!("known are {}", known.join(", ")),
+                (None, _) => format!("known events: {}", known.join(", ")),
             };
-            self.problems.add(&at.span, format!("unknown event `{event}`"), "nothing that can happen", Some(help));
+            self.problems.add(&at.span, format!("unknown event `{event}`"), "not an event", Some(help));
             return None;
         };
         Some(Trigger::Happened(happening))
@@ -277,7 +294,7 @@ impl Steps<'_> {
         found.or_else(|| self.nobody(at, "queue", event, queue, &names))
     }
 
-    /// `Some(None)` is any node.
+    /// Parses the node of an event. Returns `Some(None)` for `any`, and `None` for an unknown node.
     fn of_node(&mut self, at: &At<EventText>, event: &str, node: &str) -> Option<Option<NodeId>> {
         if node == "any" {
             return Some(None);
@@ -301,7 +318,7 @@ impl Steps<'_> {
             (None, known) => suggestion(whom, known),
         };
         let (message, label) = match whom {
-            "" => (format!("`{event}` happens to a {what}"), "none is named".to_owned()),
+            "" => (format!("`{event}` needs a {what} name"), "the name is missing".to_owned()),
             whom => (format!("unknown {what} `{whom}`"), format!("no such {what}")),
         };
         self.problems.add(&at.span, message, label, Some(help));

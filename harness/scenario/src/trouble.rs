@@ -1,4 +1,4 @@
-//! Steps that worsen links, machines and clients without taking them away.
+//! Validates steps that impair links, machines and clients.
 
 use std::{ops::Range, time::Duration};
 
@@ -10,13 +10,13 @@ use super::{
     values::{DurationText, Field, OneOrMany},
 };
 
-/// Room in front of a bottleneck unless the step says otherwise, in bytes.
+/// The default buffer size of a bandwidth-limited link, in bytes.
 const QUEUE_BYTES: u64 = 64 << 10;
 
 type Ends<'a> = (&'a Field<OneOrMany>, &'a Field<OneOrMany>);
 
 impl Steps<'_> {
-    /// A step that worsens the network.
+    /// Parses the step's action if it is a network impairment.
     pub(super) fn network(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
         if let Field(Some(at)) = &table.latency {
             let add = self.range(&at.value.add);
@@ -59,7 +59,7 @@ impl Steps<'_> {
         Some(Action::Weather { from: from?, to: to?, weather: weather? })
     }
 
-    /// A step that troubles machines.
+    /// Parses the step's action if it is a rolling restart, or a CPU, disk or clock fault.
     pub(super) fn machine(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
         if let Field(Some(at)) = &table.rolling_restart {
             let down = self.time(&at.value.down, Some(Duration::from_secs(1)));
@@ -109,7 +109,7 @@ impl Steps<'_> {
             let gain = value(&at.value.rate).map(|rate| ((rate - 1.0) * 1e6).round() as i32);
             if let (Some(0), Field(Some(rate))) = (gain, &at.value.rate) {
                 let help = "write how fast it runs, such as `rate = 0.9` or `rate = 1.1`".to_owned();
-                self.problems.add(&rate.span, "a clock at this rate is right", "this is no drift", Some(help));
+                self.problems.add(&rate.span, "a clock rate of 1 has no effect", "must differ from 1", Some(help));
             }
             (&at.value.node, gain.map(|gain| Trouble::ClockDrift { gain }))
         } else if let Field(Some(at)) = &table.clock_freeze {
@@ -121,7 +121,7 @@ impl Steps<'_> {
         Some(Action::Trouble { node: self.targets(node)?, trouble: trouble? })
     }
 
-    /// A step that troubles clients.
+    /// Parses the step's action if it is a client fault.
     pub(super) fn client(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
         if table.channel_close.0.is_some() || table.ignore_flow.0.is_some() {
             return self.publisher(table);
@@ -141,17 +141,17 @@ impl Steps<'_> {
         Some(Action::Client { client: client?, trouble: trouble? })
     }
 
-    /// A step that lets publishers misbehave.
+    /// Parses the step's action if it is `channel-close` or `ignore-flow`.
     fn publisher(&mut self, table: &StepTable) -> Option<Action<Vec<Target>>> {
         let (client, trouble) = if let Field(Some(at)) = &table.channel_close {
-            let help = "Ferret's link to lapin does not close channels; use `churn`";
-            self.native_only(&at.span, "only the native client can end its channels at will", help);
+            let help = "Ferret's lapin adapter does not close channels; use `churn`";
+            self.native_only(&at.span, "only the native client supports `channel-close`", help);
             let how = at.value.how.0.as_ref().and_then(|how| ChannelEnd::from_name(&how.value.text));
             let how = how.unwrap_or(ChannelEnd::Clean);
             let every = self.time(&at.value.every, None);
             (&at.value.client, every.map(|every| ClientTrouble::ChannelClose { how, every }))
         } else if let Field(Some(at)) = &table.ignore_flow {
-            let help = "lapin holds publishes back by itself";
+            let help = "lapin always obeys flow control; use the native client";
             self.native_only(&at.span, "only the native client can ignore flow control", help);
             (&at.value.client, Some(ClientTrouble::IgnoreFlow))
         } else {
@@ -164,11 +164,11 @@ impl Steps<'_> {
     fn native_only(&mut self, span: &Range<usize>, message: &str, help: &str) {
         if self.run.client != ClientKind::Native {
             let help = Some(help.to_owned());
-            self.problems.add(span, message, "`client` under `[run]` is another one", help);
+            self.problems.add(span, message, "`client` under `[run]` is not `native`", help);
         }
     }
 
-    /// A time above 0; `default` if the key is not there.
+    /// Parses a duration that must be above zero. Returns `default` if the key is absent.
     fn time(&mut self, field: &Field<DurationText>, default: Option<Duration>) -> Option<Duration> {
         let Field(Some(at)) = field else { return default };
         match text::duration(at.value.as_ref()) {
@@ -178,7 +178,7 @@ impl Steps<'_> {
             }
             Ok(time) => Some(time),
             Err(wrong) => {
-                self.problems.add(&at.span, "this is no duration", wrong.what, Some(wrong.help));
+                self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help));
                 None
             }
         }

@@ -1,4 +1,4 @@
-//! Values of a scenario file: each with its place, and with the JSON schema that editors show for it.
+//! The value types of a scenario file, with source spans and JSON schemas.
 
 use std::{borrow::Cow, fmt, marker::PhantomData, ops::Range};
 
@@ -8,7 +8,7 @@ use toml::Spanned;
 
 use super::{Invariant, Problems, Sometimes, Spread, text};
 
-/// A value and its bytes in the file.
+/// A value and its byte range in the file.
 #[derive(Clone, Debug)]
 pub struct At<T> {
     pub value: T,
@@ -60,7 +60,7 @@ macro_rules! schema_of_inner {
 schema_of_inner!(At);
 schema_of_inner!(Field);
 
-/// A string that is checked later, with better messages than a pattern gives.
+/// Defines a string type that is validated after deserialization, which gives better errors than a schema pattern.
 macro_rules! text {
     ($(#[$doc:meta])* $type:ident, $format:literal, [$($example:literal),+]) => {
         $(#[$doc])*
@@ -89,7 +89,7 @@ text!(
     DurationText, "duration", ["5s", "250ms"]
 );
 text!(
-    /// A duration, or two with `..` between them to draw from.
+    /// A duration, or a range `MIN..MAX` from which a random value is chosen.
     DurationRangeText, "duration or range", ["5s", "1ms..15ms"]
 );
 text!(
@@ -97,33 +97,33 @@ text!(
     SizeText, "size", ["1KiB", "64B"]
 );
 text!(
-    /// A number of bytes with a unit, or two with `..` between them to draw from: B, KiB or MiB.
+    /// A size in B, KiB or MiB, or a range `MIN..MAX` from which a random value is chosen.
     SizeRangeText, "size or range", ["1KiB", "64B..4KiB"]
 );
 text!(
-    /// Whom is meant: `leader:Q`, `followers:Q`, `one-follower:Q`, `one-learner:Q`,
-    /// `majority`, `minority`, `all`, `any`, `n1`.
+    /// A node selector: `leader:Q`, `followers:Q`, `one-follower:Q`, `one-learner:Q`, `majority`, `minority`, `all`,
+    /// `any` or `n1`.
     TargetText, "target", ["leader:orders", "any", "n2"]
 );
 
 text!(
-    /// What happens and to whom: `leader-changed:Q`, `redelivered:Q`, `snapshot-installed:Q`, `compacted:Q`, `down:N`,
-    /// `restarted:N`, `reconnected:C`; Q is a queue, N a node or `any`, C a group of clients.
+    /// An event: `leader-changed:Q`, `redelivered:Q`, `snapshot-installed:Q`, `compacted:Q`, `down:N`, `restarted:N` or
+    /// `reconnected:C`. Q is a queue, N is a node or `any`, and C is a client group.
     EventText, "event", ["leader-changed:orders", "restarted:any"]
 );
 
 impl Field<SizeText> {
-    /// A number of bytes above 0; `default` if the key is not there.
+    /// Parses a size in bytes that must be above zero. Returns `default` if the key is absent.
     pub(super) fn size(&self, problems: &mut Problems, default: Option<u64>) -> Option<u64> {
         let Field(Some(at)) = self else { return default };
         match text::size_range(at.value.as_ref()) {
             Ok(Spread { min, max }) if min == max && min > 0 => Some(min),
             Ok(_) => {
-                problems.add(&at.span, "this must be one size", "above 0, and no range", None);
+                problems.add(&at.span, "expected a single positive size", "must be above 0 and not a range", None);
                 None
             }
             Err(wrong) => {
-                problems.add(&at.span, "this is no size", wrong.what, Some(wrong.help));
+                problems.add(&at.span, "invalid size", wrong.what, Some(wrong.help));
                 None
             }
         }
@@ -185,7 +185,7 @@ pub struct Name<K> {
 
 /// A fixed list of names.
 pub trait Names {
-    /// What one of them is: "invariant".
+    /// The noun for these names in error messages, such as "invariant".
     const WHAT: &'static str;
 
     fn all() -> Vec<&'static str>;
@@ -218,7 +218,7 @@ impl<K: Names> JsonSchema for Name<K> {
 }
 
 pub mod names {
-    //! The lists of names that the format knows.
+    //! The allowed values of each enum-like key in a scenario file.
 
     use ferret_history::temporary;
     use warren_platform::Sabotage;
@@ -250,25 +250,25 @@ pub mod names {
         QueueTypeName, "queue type", QueueKind::ALL.into_iter().map(QueueKind::name).collect();
         OverflowName, "overflow", vec!["drop-head", "reject-publish", "reject-publish-dlx"];
         ExchangeTypeName, "exchange type", ExchangeKind::ALL.into_iter().map(ExchangeKind::name).collect();
-        MatchName, "way to match headers", vec!["all", "any"];
-        LeaveName, "way to leave", Leave::ALL.into_iter().map(Leave::name).collect();
-        OnCancelName, "thing to do", OnCancel::ALL.into_iter().map(OnCancel::name).collect();
+        MatchName, "header match mode", vec!["all", "any"];
+        LeaveName, "disconnect mode", Leave::ALL.into_iter().map(Leave::name).collect();
+        OnCancelName, "cancel action", OnCancel::ALL.into_iter().map(OnCancel::name).collect();
         RequestName, "request", Request::ALL.into_iter().map(Request::name).collect();
         AckName, "ack mode", vec!["manual", "auto"];
-        TakeName, "way to take a lock", vec!["get", "consume"];
+        TakeName, "lock mode", vec!["get", "consume"];
         TemporaryName, "kind of temporary queue", temporary::Kind::ALL.map(temporary::Kind::name).to_vec();
         StallName, "kind of stall", vec!["sync", "all"];
-        HealName, "thing to heal", vec!["all"];
+        HealName, "heal target", vec!["all"];
         RingName, "ring", vec!["all"];
         DiskErrorName, "kind of disk error", vec!["sync", "read", "no-space"];
-        ChannelEndName, "way for a channel to end", ChannelEnd::ALL.into_iter().map(ChannelEnd::name).collect();
-        StopName, "way to end a node", vec!["kill", "stop"];
+        ChannelEndName, "channel close mode", ChannelEnd::ALL.into_iter().map(ChannelEnd::name).collect();
+        StopName, "stop mode", vec!["kill", "stop"];
         FreezeName, "kind of freeze", vec!["both", "wall"];
         SwarmKindName, "fault", SwarmKind::ALL.into_iter().map(SwarmKind::name).collect();
         InvariantName, "invariant", Invariant::names().collect();
         InvariantOrAll, "invariant", std::iter::once("all").chain(Invariant::names()).collect();
         InvariantOrPanic, "invariant",
             std::iter::once(PANIC).chain(Invariant::ALL.into_iter().map(Invariant::name)).collect();
-        SometimesName, "thing that may happen", Sometimes::ALL.into_iter().map(Sometimes::name).collect();
+        SometimesName, "coverage condition", Sometimes::ALL.into_iter().map(Sometimes::name).collect();
     }
 }

@@ -1,6 +1,6 @@
-//! From a scenario back to the text of a file.
+//! Serializes a scenario to TOML.
 //!
-//! [`Scenario::to_toml`] writes what [`Scenario::parse`] reads to the same scenario; what has its default is left out.
+//! [`Scenario::parse`] reads the output of [`Scenario::to_toml`] back to the same scenario. Default values are omitted.
 
 mod step;
 
@@ -12,8 +12,8 @@ use super::{
 };
 
 impl Scenario {
-    /// The text of a file that says the same. Thresholds and what must happen sometimes are written too; line numbers
-    /// and comments are those of the new text.
+    /// Serializes the scenario to TOML, including `thresholds` and `sometimes`. The original comments and line numbers
+    /// are not preserved.
     pub fn to_toml(&self) -> String {
         let mut text = String::new();
         let out = &mut text;
@@ -158,7 +158,7 @@ impl Scenario {
             }
             if !others.is_empty() {
                 let mut bindings: Vec<String> = others.into_iter().map(|binding| self.binding(binding)).collect();
-                // One to an exchange is a way to each of its queues.
+                // An exchange-to-exchange binding is stored once per reachable queue. Write it only once.
                 bindings.dedup();
                 line(out, "bindings", format!("[{}]", bindings.join(", ")));
             }
@@ -196,7 +196,7 @@ impl Scenario {
     fn write_head(&self, out: &mut String, table: &str, name: &str, count: u32, queue: usize) {
         let _ = writeln!(out, "\n[[{table}]]");
         line(out, "name", quoted(name));
-        // Lockers are several unless it is said otherwise.
+        // The default `count` of lockers is 3, not 1, so always write it.
         if count != 1 || table == "lockers" {
             line(out, "count", count);
         }
@@ -360,7 +360,7 @@ pub(super) fn line(out: &mut String, key: &str, value: impl std::fmt::Display) {
     let _ = writeln!(out, "{key} = {value}");
 }
 
-/// A string as TOML writes it.
+/// Formats `text` as a quoted TOML string. Line breaks become spaces.
 pub(super) fn quoted(text: &str) -> String {
     toml::Value::String(text.replace(['\n', '\r'], " ")).to_string()
 }
@@ -369,7 +369,7 @@ pub(super) fn list<T: AsRef<str>>(items: &[T]) -> String {
     format!("[{}]", items.iter().map(|item| quoted(item.as_ref())).collect::<Vec<_>>().join(", "))
 }
 
-/// Texts by their names.
+/// Formats a string map as an inline TOML table.
 pub(super) fn table(fields: &BTreeMap<String, String>) -> String {
     let fields: Vec<String> =
         fields.iter().map(|(name, value)| format!("{} = {}", quoted(name), quoted(value))).collect();
@@ -380,7 +380,7 @@ fn millis(min: u64, max: u64) -> Spread<Duration> {
     Spread { min: Duration::from_millis(min), max: Duration::from_millis(max) }
 }
 
-/// A duration without loss, in the largest unit that has it whole.
+/// Formats a duration in the largest unit that gives a whole number.
 pub(crate) fn length(duration: Duration) -> String {
     let nanos = duration.as_nanos();
     let units = [(1_000_000_000, "s"), (1_000_000, "ms"), (1_000, "us"), (1, "ns")];
@@ -410,7 +410,7 @@ fn sizes(spread: Spread<u64>) -> String {
 mod tests {
     use super::*;
 
-    /// `scenario` without what only the text knows: places.
+    /// Returns `scenario` with its source text, line numbers and spans cleared.
     fn placeless(mut scenario: Scenario) -> Scenario {
         scenario.text.clear();
         for step in &mut scenario.steps {
@@ -446,7 +446,7 @@ mod tests {
         for (name, scenario) in shipped {
             let text = scenario.to_toml();
             let again = Scenario::parse(&name, &text).unwrap_or_else(|problems| panic!("{text}\n{problems:?}"));
-            // Only what has been drawn is written.
+            // `to_toml` does not write the `[swarm]` table.
             assert_eq!(placeless(again), placeless(Scenario { swarm: None, ..scenario }), "{name}");
         }
     }

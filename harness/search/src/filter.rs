@@ -1,23 +1,23 @@
-//! A small language that picks scenarios: `tag(gate) & !name(soak)`.
+//! Filter expressions that select scenarios, such as `tag(gate) & !name(soak)`.
 //!
 //! ```text
-//! filter  = all { "|" all }            the loosest
+//! filter  = all { "|" all }            lowest precedence
 //! all     = one { "&" one }
 //! one     = "!" one | "(" filter ")" | ( "tag" | "name" | "path" ) "(" text ")"
 //! ```
 //!
-//! A text with `*` or `?` is a glob over the whole value. Any other text must be equal to a tag, or be part of a name
-//! or of a path. A text may stand in quotes, `'…'` or `"…"`, and must if it holds a parenthesis.
+//! A text with `*` or `?` is a glob over the whole value. Any other text must equal a tag, or be a substring of a name
+//! or path. A text may be quoted with `'…'` or `"…"`, and must be quoted if it contains a parenthesis.
 
 use std::ops::Range;
 
 use ferret_scenario::Scenario;
 use ferret_text::problem::{Problem, Problems, suggestion};
 
-/// Nesting beyond this is a mistake, and would cost stack.
+/// Maximum nesting depth of a filter. The limit prevents a stack overflow in the parser.
 const DEPTH_MAX: usize = 64;
 
-/// Which scenarios are meant.
+/// A parsed expression that selects scenarios.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Filter {
     Tag(Pattern),
@@ -28,26 +28,28 @@ pub enum Filter {
     Or(Box<Filter>, Box<Filter>),
 }
 
-/// How a value must look.
+/// A pattern for a tag, name or path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pattern {
-    /// `*` stands for any characters, `?` for one.
+    /// `*` matches any sequence of characters, and `?` matches one character.
     Glob(String),
     Text(String),
 }
 
-/// What is wrong with a filter, and where in its text.
+/// A syntax error in a filter, with its byte range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
     pub span: Range<usize>,
-    /// Stands under the caret.
+    /// The label shown under the caret.
     pub what: String,
     pub help: Option<String>,
 }
 
 impl Filter {
+    /// Parses a filter expression.
+    ///
     /// # Errors
-    /// The first mistake.
+    /// Returns the first syntax error.
     pub fn parse(text: &str) -> Result<Self, Mistake> {
         let mut parser = Parser { text, at: 0, depth: 0 };
         let filter = parser.filter()?;
@@ -74,7 +76,7 @@ impl Filter {
 }
 
 impl Mistake {
-    /// The mistake in a text that stands on its own, such as an option of the command line.
+    /// Converts this error to a diagnostic for a filter that is not part of a file, such as a command-line argument.
     pub fn problem(self, source: &str, text: &str) -> Problem {
         let mut problems = Problems::new(source, text);
         problems.add(&self.span, "this filter cannot be read", self.what, self.help);
@@ -102,7 +104,8 @@ impl Pattern {
     }
 }
 
-/// In time of the product of the lengths at most: after a mismatch, only the last star is tried further on.
+/// Returns whether `glob` matches all of `value`. Takes at most O(glob length × value length) time, because it
+/// backtracks only to the last `*`.
 fn glob_fits(glob: &str, value: &str) -> bool {
     let (glob, value): (Vec<char>, Vec<char>) = (glob.chars().collect(), value.chars().collect());
     let (mut g, mut v) = (0, 0);
@@ -191,7 +194,7 @@ impl Parser<'_> {
         self.at += length;
         let open = self.at;
         if !self.eat('(') {
-            return Err(Mistake { span, what: "of what?".into(), help: Some(format!("write {kind}(…)")) });
+            return Err(Mistake { span, what: "missing pattern".into(), help: Some(format!("write {kind}(…)")) });
         }
         let pattern = Pattern::new(self.pattern(open)?);
         self.close(open)?;
@@ -222,7 +225,7 @@ impl Parser<'_> {
         let text = self.text[start..self.at].trim();
         if text.is_empty() {
             let help = Some("write what to look for: tag(gate), name(leader-*)".into());
-            return Err(Mistake { span: open..(self.at + 1).min(self.text.len()), what: "nothing in it".into(), help });
+            return Err(Mistake { span: open..(self.at + 1).min(self.text.len()), what: "empty pattern".into(), help });
         }
         Ok(text.to_owned())
     }
@@ -240,7 +243,7 @@ impl Parser<'_> {
         }
     }
 
-    /// The next character that is not a space; moves up to it.
+    /// Skips whitespace and returns the next character without consuming it.
     fn peek(&mut self) -> Option<char> {
         let rest = &self.text[self.at..];
         self.at += rest.len() - rest.trim_start().len();
@@ -255,7 +258,7 @@ impl Parser<'_> {
         found
     }
 
-    /// A mistake at the next character, or at the end.
+    /// Creates an error that points at the next character, or at the end of the input.
     fn wrong(&mut self, what: &str, help: Option<&str>) -> Mistake {
         let length = self.peek().map_or(0, char::len_utf8);
         Mistake { span: self.at..self.at + length, what: what.to_owned(), help: help.map(str::to_owned) }
@@ -309,8 +312,8 @@ mod tests {
     fn a_mistake_has_its_place_and_a_mend() {
         for (filter, span, what, help) in [
             ("tga(gate)", 0..3, "no such condition", "did you mean `tag`?"),
-            ("tag", 0..3, "of what?", "write tag(…)"),
-            ("tag()", 3..5, "nothing in it", "write what to look for: tag(gate), name(leader-*)"),
+            ("tag", 0..3, "missing pattern", "write tag(…)"),
+            ("tag()", 3..5, "empty pattern", "write what to look for: tag(gate), name(leader-*)"),
             ("tag(gate", 3..4, "this parenthesis is never closed", "add `)` where it ends"),
             ("tag(gate) name(x)", 10..11, "an operator is missing before this", "join two conditions with"),
             ("tag(gate) &", 11..11, "a condition is missing here", "write tag(…), name(…) or path(…)"),

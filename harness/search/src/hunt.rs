@@ -1,4 +1,4 @@
-//! One planted bug against seed after seed, until an invariant tells.
+//! Runs a planted bug with successive seeds until an invariant detects it.
 
 use std::time::Duration;
 
@@ -7,21 +7,21 @@ use ferret_scenario::{Scenario, findings::is_finding};
 use serde::Serialize;
 use warren_platform::Sabotage;
 
-/// The catcher of a bug that lets two runs of one seed differ: a second run.
+/// The name of the check that runs a seed twice to detect nondeterminism.
 pub const DETERMINISM: &str = "determinism";
 
-/// Whether only a second run of the same seed can tell of the bug.
+/// Returns whether detecting the bug requires running the same seed twice.
 pub fn needs_two_runs(bug: Sabotage) -> bool {
     bug.caught_by().contains(&DETERMINISM)
 }
 
-/// Whether the bug shows only in a cluster that begins with an older Warren.
+/// Returns whether the bug appears only in a cluster that starts on an older Warren version.
 pub fn needs_an_upgrade(bug: Sabotage) -> bool {
     bug == Sabotage::NewTooSoon
 }
 
-/// The scenario that runs `seed`, from 1 on. They take turns. One that draws combinations is another scenario with
-/// each seed, so those have the even seeds to themselves.
+/// Returns the scenario to run with `seed`, which counts from 1. Scenarios are used round-robin. Scenarios that
+/// generate random combinations differ with every seed, so they get all even seeds.
 pub fn scenario_of(scenarios: &[Scenario], seed: u64) -> &Scenario {
     let combines = |scenario: &&Scenario| scenario.swarm.as_ref().is_some_and(|swarm| swarm.combinations);
     let (drawn, written): (Vec<&Scenario>, Vec<&Scenario>) = scenarios.iter().partition(combines);
@@ -33,53 +33,54 @@ pub fn scenario_of(scenarios: &[Scenario], seed: u64) -> &Scenario {
     those[before / 2 % those.len()]
 }
 
-/// How much may be spent on one bug.
+/// The budget for detecting one planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Runs, each with a seed of its own.
+    /// Maximum number of runs. Each run uses a different seed.
     pub seeds: u64,
-    /// Processor time; the run under way when it is spent still counts.
+    /// Maximum CPU time. The run that exceeds the limit still counts.
     pub cpu: Duration,
 }
 
-/// What told of a bug.
+/// How a bug was detected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Catch {
     /// The invariants that were violated, [`PANIC`], or [`DETERMINISM`].
     pub by: Vec<String>,
-    /// The first one's witness, in a sentence.
+    /// A one-sentence explanation of the first violation.
     pub why: String,
-    /// The command that shows it again.
+    /// The command that reproduces the failure.
     pub replay: String,
 }
 
-/// What came of the hunt for one bug.
+/// The result of the hunt for one bug.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Hunted {
-    /// `None`: nothing was planted, this is the control.
+    /// The name of the planted bug, or `None` for a control run without a planted bug.
     pub bug: Option<&'static str>,
     pub catch: Option<Catch>,
-    /// Seeds tried; the last of them caught it, if one did.
+    /// The number of seeds tried. If the bug was detected, the last seed detected it.
     pub seeds: u64,
     pub cpu_seconds: f64,
     pub virtual_seconds: f64,
-    /// Runs that ended neither well nor with a violation, by verdict: a hunt that has many tests less than it seems.
+    /// Descriptions of the runs that neither passed nor found a violation. If there are many, the hunt tested less than
+    /// `seeds` suggests.
     pub unfinished: Vec<String>,
 }
 
 impl Hunted {
-    /// The bug was caught by something that its entry does not name.
+    /// Returns whether the bug was detected only by checks that are not in its `caught_by` list.
     pub fn is_surprising(&self) -> bool {
         let expected = self.bug.and_then(Sabotage::from_name).map_or(&[][..], Sabotage::caught_by);
         self.catch.as_ref().is_some_and(|catch| catch.by.iter().all(|name| !expected.contains(&name.as_str())))
     }
 }
 
-/// What the runs with nothing planted came to, all together.
+/// Totals over the control runs, which have no planted bug.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Toll {
     pub runs: usize,
-    /// Those that were taken for a violation.
+    /// The number of control runs that reported a violation.
     pub alarms: usize,
     pub cpu_seconds: f64,
     pub virtual_seconds: f64,
@@ -96,13 +97,13 @@ impl Toll {
     }
 }
 
-/// One run as the hunt sees it.
+/// The record and CPU time of one run in a hunt.
 pub struct Run {
     pub record: RunRecord,
     pub cpu: Duration,
 }
 
-/// Tries `bug` with the seeds 1, 2, … as `run` runs them. `None` from `run` ends the hunt early.
+/// Calls `run` with seeds 1, 2, … until `bug` is detected or a limit is reached. Stops early if `run` returns `None`.
 pub fn hunt(bug: Sabotage, limits: Limits, mut run: impl FnMut(u64) -> Option<Run>) -> Hunted {
     let mut hunted = Hunted::begin(Some(bug.name()));
     for seed in 1..=limits.seeds {
@@ -115,7 +116,7 @@ pub fn hunt(bug: Sabotage, limits: Limits, mut run: impl FnMut(u64) -> Option<Ru
     hunted
 }
 
-/// One seed with nothing planted: a catch is a false alarm, or a bug that nobody planted.
+/// Evaluates one run without a planted bug. A detection in this run is a false alarm or a real bug.
 pub fn control(run: &Run) -> Hunted {
     let mut hunted = Hunted::begin(None);
     hunted.add(run);
@@ -139,7 +140,7 @@ impl Hunted {
     }
 }
 
-/// What a run's record tells against the broker.
+/// Returns the broker failure that a run detected, if any: an invariant violation or nondeterminism.
 pub fn catch(record: &RunRecord) -> Option<Catch> {
     let violated: Vec<_> = record.violated().filter(|result| !is_finding(&result.name)).collect();
     let replay = record.replay.clone();

@@ -1,9 +1,13 @@
-//! Looking for failures over many runs.
+//! Searches for failures over many runs.
 //!
-//! [`hunt`] runs scenarios against planted bugs until each is caught, and against none to see that nothing is reported
-//! where nothing is wrong; [`shrink`] takes away from a failing run what it does not need. [`plan`] says which runs a
-//! sweep makes and how machines share them out, [`parts`] whether what they made is the whole, [`filter`] picks
-//! scenarios, [`regressions`] keeps seeds that once failed. What it knows nothing of: terminals, threads.
+//! - [`hunt`] runs scenarios until each planted bug is detected, and without planted bugs to check for false alarms.
+//! - [`shrink`] minimizes a failing scenario.
+//! - [`plan`] lists the runs of a sweep and divides them among machines.
+//! - [`parts`] checks that the partial sweeps add up to the whole plan.
+//! - [`filter`] selects scenarios.
+//! - [`regressions`] stores seeds that have failed.
+//!
+//! This module does no terminal I/O and starts no threads.
 
 pub mod filter;
 pub mod gate;

@@ -1,38 +1,38 @@
-//! Whether partial sweeps are the parts of one whole: nothing missing, nothing twice, nothing from another program.
+//! Merges partial sweeps. Every planned run must appear exactly once, and all parts must come from the same build.
 
 use std::collections::BTreeMap;
 
 use ferret_reports::{SweepRecord, SweptRun};
 
-/// Why parts are not joined.
+/// The reason why partial sweeps cannot be merged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error(
-        "{first} was made by {first_build}, {other} by {other_build}: compile once, and give all machines the same"
+        "{first} was made by {first_build}, {other} by {other_build}: compile once, and use the same binary on all machines"
     )]
     Build { first: String, first_build: String, other: String, other_build: String },
     #[error("{other} is not a part of the same sweep as {first}: {what} differ")]
     Sweep { first: String, other: String, what: &'static str },
-    #[error("{0} has seeds without an end: it is no part of anything")]
+    #[error("{0} has an open-ended seed range, so it cannot be merged")]
     Open(String),
     #[error("{first} and {other} both hold {run}")]
     Overlap { first: String, other: String, run: String },
     #[error("{missing} of {planned} runs are in no part, the first is {run}{why}")]
     Gap { missing: usize, planned: usize, run: String, why: String },
-    #[error("{folder} holds {run}, which its plan does not")]
+    #[error("{folder} holds {run}, which is not in its plan")]
     Stranger { folder: String, run: String },
 }
 
-/// One partial sweep, with a name for messages.
+/// A partial sweep and its folder, which identifies it in error messages.
 pub struct Part {
     pub folder: String,
     pub sweep: SweepRecord,
 }
 
-/// For each run of the plan, in order, the part that made it and what it says of it.
+/// Returns, for each planned run in order, the index of the part that ran it and the run's result.
 ///
 /// # Errors
-/// The first reason not to join the parts.
+/// Returns the first reason why the parts cannot be merged.
 pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, Refusal> {
     let Some(first) = parts.first() else { return Ok(Vec::new()) };
     for part in parts {
@@ -76,7 +76,7 @@ pub fn join(parts: &[Part]) -> Result<Vec<(usize, &SweptRun)>, Refusal> {
 
 fn same_sweep(first: &Part, part: &Part) -> Result<(), Refusal> {
     let (one, other) = (&first.sweep, &part.sweep);
-    // A program that could not read its own file may be any.
+    // A build id ends in `unknown` if the program could not read its executable. Such builds cannot be compared.
     if one.build != other.build || other.build.ends_with("unknown") {
         return Err(Refusal::Build {
             first: first.folder.clone(),
@@ -88,7 +88,7 @@ fn same_sweep(first: &Part, part: &Part) -> Result<(), Refusal> {
     if other.open {
         return Err(Refusal::Open(part.folder.clone()));
     }
-    // A path may differ from machine to machine; the text may not.
+    // Compare scenarios by name and content, because their paths may differ between machines.
     let texts = |sweep: &SweepRecord| -> Vec<(String, String)> {
         sweep.scenarios.iter().map(|scenario| (scenario.name.clone(), scenario.text_hash.clone())).collect()
     };
@@ -112,10 +112,10 @@ fn name(sweep: &SweepRecord, scenario: u32, seed: u64) -> String {
     format!("{name} seed {seed}")
 }
 
-/// `; no part is slice:3/4`, or that one ended early.
+/// Returns an error message suffix that explains missing runs: a part stopped early, or a slice is absent.
 fn why_missing(parts: &[Part]) -> String {
     if let Some(cut) = parts.iter().find(|part| part.sweep.stopped.is_some()) {
-        return format!("; {} ended before its time", cut.folder);
+        return format!("; {} stopped early", cut.folder);
     }
     let Some(of) = parts[0].sweep.slice.map(|slice| slice.of) else { return String::new() };
     let there = |number: u32| parts.iter().any(|part| part.sweep.slice.is_some_and(|slice| slice.part == number));
@@ -129,7 +129,7 @@ mod tests {
 
     use super::*;
 
-    /// Part `part` of 2 of a plan of four seeds.
+    /// Returns part `number` of a four-seed plan that is split in two.
     fn part(number: u32) -> Part {
         let plan: Vec<PlannedRun> = (1..=4).map(|seed| PlannedRun { scenario: 0, seed }).collect();
         let slice = Slice { part: number, of: 2 };
@@ -182,7 +182,7 @@ mod tests {
         cut.sweep.stopped = Some(Stopped::Budget);
         assert_eq!(
             refused(&[part(1), cut]),
-            "1 of 4 runs are in no part, the first is loss seed 4; part-2 ended before its time"
+            "1 of 4 runs are in no part, the first is loss seed 4; part-2 stopped early"
         );
     }
 
@@ -199,7 +199,7 @@ mod tests {
             (|sweep| sweep.request.push('x'), "the options differ"),
             (|sweep| sweep.plan.truncate(3), "the planned seeds differ"),
             (|sweep| sweep.slice = None, "the numbers of parts differ"),
-            (|sweep| sweep.open = true, "seeds without an end"),
+            (|sweep| sweep.open = true, "an open-ended seed range"),
         ] {
             let mut other = part(2);
             change(&mut other.sweep);
@@ -212,6 +212,6 @@ mod tests {
     fn a_run_that_was_never_planned_is_no_part() {
         let mut other = part(2);
         other.sweep.runs[0].seed = 99;
-        assert_eq!(refused(&[part(1), other]), "part-2 holds loss seed 99, which its plan does not");
+        assert_eq!(refused(&[part(1), other]), "part-2 holds loss seed 99, which is not in its plan");
     }
 }

@@ -1,25 +1,26 @@
-//! Which runs a sweep makes, and in which order: a pure function of what was asked for, so that machines that share
-//! out a sweep agree on it without a word.
+//! Plans the runs of a sweep and their order. The plan is a pure function of the request, so machines that share a
+//! sweep agree on it without communicating.
 
 use std::collections::BTreeSet;
 
 use ferret_reports::{PlannedRun, Slice};
 
-/// A plan without an end is cut here, and a longer one is refused: days of runs.
+/// Maximum number of runs in a plan, which is days of work. An open-ended plan is truncated to this length, and a
+/// longer finite plan is rejected.
 pub const RUNS_MAX: usize = 100_000;
 
 /// The seeds of one scenario.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seeds {
-    /// Seeds that once failed.
+    /// Regression seeds, which have failed in the past.
     pub stored: Vec<u64>,
-    /// The first of the seeds asked for, and how many there are.
+    /// The first requested seed.
     pub first: u64,
-    /// `None`: no end.
+    /// The number of requested seeds, or `None` for an open-ended range.
     pub count: Option<u64>,
 }
 
-/// `A..B`, both ends included, or `A..`, which has no end.
+/// A range of seeds: `A..B` (inclusive) or `A..` (open-ended).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeedRange {
     pub first: u64,
@@ -27,7 +28,7 @@ pub struct SeedRange {
 }
 
 impl SeedRange {
-    /// With these stored seeds in front.
+    /// Combines this range with the `stored` regression seeds, which run first.
     pub fn seeds(self, stored: &[u64]) -> Seeds {
         let count = self.last.map(|last| (last - self.first).saturating_add(1));
         Seeds { stored: stored.to_vec(), first: self.first, count }
@@ -38,18 +39,23 @@ impl SeedRange {
     }
 }
 
+/// Parses a single seed.
+///
 /// # Errors
-/// If it is no number; for a range, with the option that takes one.
+/// Fails if `text` is not a number. If it is a range, the error suggests `--seeds`.
 pub fn one_seed(text: &str) -> Result<u64, String> {
-    let several = || format!("this is one seed; for several, write --seeds {text}");
+    let several = || format!("this option takes one seed; for several, write --seeds {text}");
     text.parse().map_err(|_| if text.contains("..") { several() } else { "seeds are numbers".to_owned() })
 }
 
+/// Parses a seed range such as `1..100` or `7..`.
+///
 /// # Errors
-/// What is wrong with the text, and how to write it.
+/// Fails if the range is malformed or reversed. The error shows the correct form.
 pub fn seed_range(text: &str) -> Result<SeedRange, String> {
     let (first, last) = text.split_once("..").ok_or("write two numbers with `..` between them, such as 1..100")?;
-    let number = |text: &str| text.trim().parse::<u64>().map_err(|_| format!("`{text}` is no seed: seeds are numbers"));
+    let number =
+        |text: &str| text.trim().parse::<u64>().map_err(|_| format!("`{text}` is not a seed: seeds are numbers"));
     let first = number(first)?;
     let last = match last.trim_start_matches('=').trim() {
         "" => None,
@@ -61,22 +67,23 @@ pub fn seed_range(text: &str) -> Result<SeedRange, String> {
     Ok(SeedRange { first, last })
 }
 
-/// In which order the scenarios take their turns.
+/// The order of the runs in a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
     /// All seeds of the first scenario, then all of the second.
     ByScenario,
-    /// The first seed of every scenario, then the second of every one: wherever it is cut, all have had their share.
+    /// The first seed of every scenario, then the second, and so on. A sweep that stops early has then covered all
+    /// scenarios evenly.
     BySeed,
 }
 
-/// How many runs were asked for, if these are more than a plan holds and not without an end.
+/// Returns the number of requested runs if it is finite and exceeds [`RUNS_MAX`].
 pub fn too_many(scenarios: &[Seeds]) -> Option<u64> {
     let runs = scenarios.iter().try_fold(0u64, |runs, seeds| Some(runs.saturating_add(seeds.count?)))?;
     (runs > RUNS_MAX as u64).then_some(runs)
 }
 
-/// All stored seeds of all scenarios come first; no scenario runs a seed twice.
+/// Returns the runs of a sweep. The stored regression seeds of all scenarios come first. No scenario runs a seed twice.
 pub fn plan(scenarios: &[Seeds], order: Order) -> Vec<PlannedRun> {
     let mut runs = Vec::new();
     let run = |scenario: usize, seed| PlannedRun { scenario: scenario as u32, seed };
@@ -126,7 +133,7 @@ pub fn plan(scenarios: &[Seeds], order: Order) -> Vec<PlannedRun> {
     runs
 }
 
-/// The runs of the plan that `slice` makes.
+/// Returns the planned runs that belong to `slice`, or all runs if `slice` is `None`.
 pub fn part(plan: &[PlannedRun], slice: Option<Slice>) -> Vec<PlannedRun> {
     let holds = |place: usize| slice.is_none_or(|slice| slice.holds(place));
     plan.iter().enumerate().filter(|(place, _)| holds(*place)).map(|(_, run)| *run).collect()
@@ -184,7 +191,7 @@ mod tests {
         assert_eq!(of(&[Some(60_000), Some(40_000)]), None);
         assert_eq!(of(&[Some(60_000), Some(40_001)]), Some(100_001));
         assert_eq!(of(&[Some(u64::MAX), Some(2)]), Some(u64::MAX));
-        assert_eq!(of(&[Some(100_001), None]), None, "without an end it is known to be cut");
+        assert_eq!(of(&[Some(100_001), None]), None, "an open-ended plan is truncated, not rejected");
     }
 
     #[test]

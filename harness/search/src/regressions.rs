@@ -1,7 +1,7 @@
-//! Seeds that once failed, kept beside the scenario and run first ever after.
+//! Regression seeds: seeds that have failed are stored next to the scenario and always run first.
 //!
-//! `scenarios/gate/loss.toml` has its seeds in `scenarios/gate/regressions/loss.seeds`, a TOML file with one line for
-//! each. It holds no dates and no order but that of the seeds, so that two branches that add to it merge by themselves.
+//! The seeds of `scenarios/gate/loss.toml` are in `scenarios/gate/regressions/loss.seeds`, a TOML file with one line
+//! per seed. The file is sorted by seed and has no dates, so additions on different branches merge automatically.
 
 use std::{
     fmt::Write,
@@ -12,7 +12,7 @@ use ferret_reports::{RunRecord, Verdict, is_reason};
 use ferret_text::problem::{Problem, Problems};
 use serde::Deserialize;
 
-/// What a reason may take of its line.
+/// Maximum length of a stored failure reason, in characters.
 const REASON_CHARACTERS_MAX: usize = 160;
 
 /// A seed that once failed.
@@ -23,7 +23,7 @@ pub struct StoredSeed {
     /// The invariant that was violated, or the verdict's name if none was.
     #[serde(default)]
     pub invariant: String,
-    /// In a sentence, for people.
+    /// A one-sentence, human-readable description of the failure.
     #[serde(default)]
     pub reason: String,
 }
@@ -35,20 +35,22 @@ struct File {
     seeds: Vec<StoredSeed>,
 }
 
-/// Where the seeds of the scenario in `file` are kept.
+/// Returns the path of the seeds file for the scenario in `file`.
 pub fn path_of(file: &Path) -> PathBuf {
     let name = Path::new(file.file_stem().unwrap_or_default()).with_added_extension("seeds");
     file.parent().unwrap_or(Path::new("")).join("regressions").join(name)
 }
 
-/// Whose seeds are kept in `file`.
+/// Returns the path of the scenario that the seeds file `file` belongs to.
 pub fn scenario_of(file: &Path) -> PathBuf {
     let name = Path::new(file.file_stem().unwrap_or_default()).with_added_extension("toml");
     file.parent().and_then(Path::parent).unwrap_or(Path::new("")).join(name)
 }
 
+/// Parses a seeds file.
+///
 /// # Errors
-/// What is wrong with the file, with its place.
+/// Returns a diagnostic with its location if the file is malformed or has an unknown version.
 pub fn parse(path: &str, text: &str) -> Result<Vec<StoredSeed>, Problem> {
     let wrong = |span, message: String, help: &str| {
         let mut problems = Problems::new(path, text);
@@ -64,7 +66,7 @@ pub fn parse(path: &str, text: &str) -> Result<Vec<StoredSeed>, Problem> {
     Ok(file.seeds)
 }
 
-/// The file's text with these seeds, sorted, each once.
+/// Returns the text of a seeds file with these seeds, sorted and without duplicates.
 pub fn render(seeds: &[StoredSeed]) -> String {
     let mut sorted: Vec<&StoredSeed> = seeds.iter().collect();
     sorted.sort_by_key(|stored| stored.seed);
@@ -82,13 +84,13 @@ pub fn render(seeds: &[StoredSeed]) -> String {
     text + "]\n"
 }
 
-/// What is kept of a run, if it failed in a way that another program may repeat or fix.
+/// Returns the entry to store for a run, if it failed in a way that a later build can reproduce or fix.
 pub fn of_run(record: &RunRecord) -> Option<StoredSeed> {
     if matches!(record.verdict, Verdict::Pass | Verdict::Incomplete | Verdict::Vacuous | Verdict::Regression) {
         return None;
     }
     let reason = record.reasons.first().map_or("", String::as_str);
-    // A scenario may expect another violation, which is no reason.
+    // Prefer the violation named in the failure reason, because the scenario may expect other violations.
     let named = record.violated().find(|result| is_reason(reason, &result.name));
     let invariant = match (named.or(record.violated().next()), record.verdict) {
         (Some(result), Verdict::Violated) => result.name.clone(),

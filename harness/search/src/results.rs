@@ -3,14 +3,14 @@
 use ferret_reports::{RunRecord, Timeline};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-/// A hash of a text, 16 hexadecimal digits.
+/// Returns a hash of `text` as 16 hexadecimal digits.
 pub fn text_hash(text: &str) -> String {
     format!("{:016x}", xxh3_64(text.as_bytes()))
 }
 
-/// Over everything that the runs found. What differs between machines (wall time, paths) does not count, nor does the
-/// order in which the runs come; so a sweep and the same sweep in parts have the same hash. The pictures do not count
-/// either: they follow from the trace, whose hash does.
+/// Returns a hash of the results of all runs. It ignores the order of the runs and machine-specific data (wall time,
+/// paths), so a sweep has the same hash whether or not it is split into parts. It also ignores chart data, which is
+/// derived from the trace and so covered by the trace hash.
 pub fn results_hash<'a>(records: impl IntoIterator<Item = &'a RunRecord>) -> String {
     let mut lines: Vec<u128> = records.into_iter().map(line).collect();
     lines.sort_unstable();
@@ -26,7 +26,7 @@ fn line(record: &RunRecord) -> u128 {
     xxh3_128(&serde_json::to_vec(&record).expect("a record is JSON"))
 }
 
-/// A record without its pictures, which make up nearly all of it.
+/// Removes the chart data (timeline and latency buckets), which is nearly all of a record's size.
 pub fn slim(mut record: RunRecord) -> RunRecord {
     record.timeline = Timeline::default();
     record.latency.buckets.clear();

@@ -1,8 +1,7 @@
-//! Turmoil alone, with its own hosts and network: the machines and packets of a recorded run, and nobody who thinks
-//! about them.
+//! Replays the packets of a recorded run on plain turmoil hosts, without broker or client logic.
 //!
-//! It is what a simulation is measured against. Models when each packet was
-//! sent, and to whom. Does not model answers, contents or faults: a packet that a cut had dropped is not sent.
+//! This is the performance baseline for the simulator. It models the send time and destination of each packet. It does
+//! not model replies, payloads or faults. Packets that were dropped on a cut link are not sent.
 
 use std::{
     cell::Cell,
@@ -20,7 +19,7 @@ fn port(machine: usize) -> u16 {
     u16::try_from(machine + 1).expect("a world has no more machines than a host has ports")
 }
 
-/// What each machine of a run sent, and when.
+/// The send time and destination of every packet of a run, by sending machine.
 #[derive(Clone, Debug)]
 pub struct BareTraffic {
     tick: Duration,
@@ -28,7 +27,7 @@ pub struct BareTraffic {
     /// When the run ended, in virtual nanoseconds.
     end: u64,
     sent: Vec<Vec<Packet>>,
-    /// Machines from this one on share a host.
+    /// Machines with this index or higher share one turmoil host.
     shared_from: usize,
 }
 
@@ -39,7 +38,7 @@ struct Packet {
 }
 
 impl BareTraffic {
-    /// The packets of a recorded trace between so many machines.
+    /// Extracts the packets from the recorded trace of a run with `machines` machines.
     pub fn of(trace: &[TraceEvent], machines: usize, tick: Duration, latency: Range<Duration>) -> Self {
         let mut sent = vec![Vec::new(); machines];
         for event in trace {
@@ -56,21 +55,21 @@ impl BareTraffic {
         Self { tick, latency, end: trace.last().map_or(0, |last| last.at.0), sent, shared_from: machines }
     }
 
-    /// The same with all machines but the first `nodes` on one host: clients do not talk to each other.
+    /// Puts all machines after the first `nodes` on one host. These are clients, which send no packets to each other.
     #[must_use]
     pub fn with_clients_after(self, nodes: usize) -> Self {
         Self { shared_from: nodes.min(self.sent.len()), ..self }
     }
 
-    /// How many packets there are.
+    /// Returns the total number of packets.
     pub fn packets(&self) -> u64 {
         self.sent.iter().map(|sent| sent.len() as u64).sum()
     }
 
-    /// Sends them all once more; how many arrived. To be called inside [`run_isolated`](super::run_isolated).
+    /// Replays all packets and returns how many arrived. Call it inside [`run_isolated`](super::run_isolated).
     ///
     /// # Errors
-    /// What the engine says if it fails.
+    /// Fails if turmoil reports an error.
     pub fn replay(&self) -> Result<u64, SimError> {
         let mut sim = turmoil::Builder::new()
             .rng_seed(1)
@@ -100,7 +99,8 @@ impl BareTraffic {
     }
 }
 
-/// What a host runs: machines from `first` on, each with what it sends.
+/// Returns the main function of a turmoil host. It sends the packets in `sent`, one list per machine, starting at
+/// machine `first`.
 fn software(
     first: usize,
     sent: Vec<Vec<Packet>>,
@@ -114,10 +114,7 @@ fn software(
             .map(|(machine, sent)| send_all(machine, sent.clone(), Rc::clone(&addresses), Rc::clone(&arrived)))
             .collect();
         Box::pin(async move {
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "below the platform, as the simulated machines' own kernels are"
-            )]
+            #[expect(clippy::disallowed_methods, reason = "runs below the platform layer, like the simulated kernels")]
             let running: Vec<_> = machines.into_iter().map(tokio::task::spawn_local).collect();
             for machine in running {
                 machine.await??;
@@ -127,7 +124,7 @@ fn software(
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "below the platform, as the simulated machines' own kernels are")]
+#[expect(clippy::disallowed_methods, reason = "runs below the platform layer, like the simulated kernels")]
 async fn send_all(
     machine: usize,
     sent: Vec<Packet>,

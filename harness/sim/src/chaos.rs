@@ -1,7 +1,7 @@
-//! The simulation's answers at the broker's chaos points: by the seed, at a rate, counted.
+//! Decides whether the broker's chaos points fire, from the seed and a configured rate, and counts the results.
 //!
-//! Points share one stream of chance. With a rate of zero nothing is drawn, so that a run without chaos is the same
-//! run whatever points the broker has.
+//! All points share one random stream. At rate zero no number is drawn, so adding a chaos point does not change runs
+//! without chaos.
 
 use std::cell::{Cell, RefCell};
 
@@ -9,14 +9,14 @@ use warren_platform::Chaos;
 
 use super::dice::Dice;
 
-/// How often a point was asked for, and how often it said yes.
+/// How often a chaos point was reached, and how often it fired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChaosCount {
     pub asked: u64,
     pub fired: u64,
 }
 
-/// Apart from the streams of all machines and of the network.
+/// The id of the random stream for chaos points. It differs from the stream ids of all machines.
 const CONCERN: u64 = u64::MAX;
 
 pub(super) struct ChaosPoints {
@@ -39,7 +39,7 @@ impl ChaosPoints {
         if rate <= 0.0 {
             return false;
         }
-        // No turn is taken every time: a broker whose messages are all lost is not one that has bad luck.
+        // Cap the probability: a point that always fired, for example to drop a message, would prevent all progress.
         let yes = self.dice.borrow_mut().chance((rate * point.likelihood()).min(LIKELIHOOD_MAX));
         let count = &self.counts[point as usize];
         let ChaosCount { asked, fired } = count.get();

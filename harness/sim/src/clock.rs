@@ -1,29 +1,29 @@
-//! The two clocks of a machine, and how they can be wrong.
+//! A machine's monotonic and wall clocks, and their faults.
 //!
-//! Models: a monotonic clock that runs too fast, too slow or not at all, with the timers that follow it, and a wall
-//! clock that follows the monotonic one, jumps, or stands still alone. A monotonic clock never goes back: when a drift
-//! ends, what it gained or lost stays. Both belong to the machine, so they outlast its process and its power.
+//! The monotonic clock can run fast, run slow or freeze, and timers follow it. It never goes backwards: when a drift
+//! ends, the accumulated offset remains. The wall clock advances with the monotonic clock, and can also jump or freeze
+//! independently. Both clocks survive process restarts and power loss.
 //!
-//! Does not model: leap seconds, time zones, a time service that slews the wall clock back, and the kernel's own timers
-//! (retransmissions of streams, latencies of the disk), which follow true time. What a dependency asks of the C library
-//! is true time as well.
+//! Not modelled: leap seconds, time zones and NTP slewing. Kernel timers (stream retransmissions, disk latencies)
+//! follow true time. Dependencies that read the time through the C library also get true time.
 
 use std::{cell::Cell, time::Duration};
 
 use super::entropy;
 
-/// Parts per million: the rate of a clock that is right.
+/// The rate of an accurate clock, in parts per million.
 const TRUE_RATE: u32 = 1_000_000;
 
-/// A sleeper under a clock that stands still looks again after so much true time, should nobody wake it.
+/// How often a sleeping task rechecks a frozen clock, in true time, unless it is woken earlier.
 const FROZEN_LOOK: Duration = Duration::from_secs(1);
 
 /// How fast a clock runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockRate {
-    /// Standing still.
+    /// The clock does not advance.
     Frozen,
-    /// Gains so many microseconds per second of true time, or loses them; above -1,000,000.
+    /// The microseconds that the clock gains per second of true time. Negative for a slow clock. Must be greater than
+    /// -1,000,000.
     Drift(i32),
 }
 
@@ -36,28 +36,28 @@ impl ClockRate {
     }
 }
 
-/// What wrong clocks have done so far.
+/// Counts the clock reads and timers that clock faults have affected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockCounters {
     /// Readings of the monotonic clock while it did not run at its true rate.
     pub monotonic_skewed: u64,
     /// Readings of the wall clock while it did not show the true time.
     pub wall_skewed: u64,
-    /// Waits that ended while the monotonic clock did not run at its true rate.
+    /// Timers that fired while the monotonic clock did not run at its true rate.
     pub timers_skewed: u64,
 }
 
-/// Reading it when nothing was ever wrong costs a branch.
+/// A machine's monotonic and wall clocks. Until the first clock fault, a read costs only one branch.
 pub(super) struct Clock {
-    /// Nothing was ever wrong.
+    /// Whether no fault has ever been applied to this clock.
     is_true: Cell<bool>,
     rate: Cell<u32>,
     wall_frozen: Cell<bool>,
-    /// True time of the last change, and what the two clocks showed then.
+    /// The true time of the last clock change. `monotonic` and `wall` are the readings at that time.
     since: Cell<u64>,
     monotonic: Cell<u64>,
     wall: Cell<u64>,
-    /// Counts the changes of the rate: waits that began before the last one have to be set again.
+    /// The number of rate changes. Timers set before the latest change must be rescheduled.
     changes: Cell<u64>,
     counters: Cell<ClockCounters>,
 }
@@ -95,12 +95,12 @@ impl Clock {
         (u128::from(now - self.since.get()) * rate / u128::from(TRUE_RATE)) as u64
     }
 
-    /// What the monotonic clock shows at the true time `now`, nanoseconds since the start of the world.
+    /// Returns the monotonic time at true time `now`, in nanoseconds since the start of the simulation.
     pub(super) fn monotonic(&self, now: u64) -> u64 {
         if self.is_true.get() { now } else { self.monotonic.get() + self.advanced(now) }
     }
 
-    /// The same, as a reading by the process.
+    /// Reads the monotonic clock for the process, and counts the read if the clock is skewed.
     pub(super) fn read_monotonic(&self, now: u64) -> u64 {
         if self.rate.get() != TRUE_RATE {
             self.count(|counters| counters.monotonic_skewed += 1);
@@ -112,7 +112,8 @@ impl Clock {
         self.wall.get() + if self.wall_frozen.get() { 0 } else { self.advanced(now) }
     }
 
-    /// What the wall clock shows, nanoseconds since the Unix epoch, as a reading by the process.
+    /// Reads the wall clock for the process, in nanoseconds since the Unix epoch, and counts the read if the clock is
+    /// skewed.
     pub(super) fn read_wall(&self, now: u64) -> u64 {
         let (shown, right) = (self.wall(now), entropy::EPOCH.as_nanos() as u64 + now);
         if shown != right {
@@ -121,14 +122,14 @@ impl Clock {
         shown
     }
 
-    /// A wait has ended.
+    /// Counts a fired timer if the clock is skewed.
     pub(super) fn timer_fired(&self) {
         if self.rate.get() != TRUE_RATE {
             self.count(|counters| counters.timers_skewed += 1);
         }
     }
 
-    /// True time until the monotonic clock has advanced by `nanos`, if its rate stays.
+    /// Returns the true time that the monotonic clock needs to advance by `nanos` at its current rate.
     pub(super) fn true_wait(&self, nanos: u64) -> Duration {
         match u128::from(self.rate.get()) {
             0 => FROZEN_LOOK,
@@ -139,7 +140,7 @@ impl Clock {
         }
     }
 
-    /// From now on the clocks go on from what they show.
+    /// Stores the current readings of both clocks as the base from which they advance.
     fn settle(&self, now: u64) {
         let (monotonic, wall) = (self.monotonic(now), self.wall(now));
         self.is_true.set(false);
@@ -148,7 +149,7 @@ impl Clock {
         self.wall.set(wall);
     }
 
-    /// Both clocks run so from now on.
+    /// Sets the rate of both clocks from `now` on.
     pub(super) fn set_rate(&self, now: u64, rate: ClockRate) {
         self.settle(now);
         self.rate.set(rate.parts());
@@ -160,13 +161,13 @@ impl Clock {
         self.wall_frozen.set(frozen);
     }
 
-    /// Moves the wall clock by so many nanoseconds.
+    /// Moves the wall clock by `by` nanoseconds.
     pub(super) fn jump_wall(&self, now: u64, by: i64) {
         self.settle(now);
         self.wall.set(self.wall.get().saturating_add_signed(by));
     }
 
-    /// Sets the wall clock right.
+    /// Resets the wall clock to true time.
     pub(super) fn set_wall_right(&self, now: u64) {
         self.settle(now);
         self.wall.set(entropy::EPOCH.as_nanos() as u64 + now);

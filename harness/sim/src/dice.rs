@@ -1,5 +1,5 @@
-//! Seeded chance of the simulated world: one stream of numbers per concern, so that a draw more in one place does not
-//! shift all others.
+//! Seeded random numbers for the simulation. Each component has its own stream, so an extra draw in one component does
+//! not affect the others.
 
 use std::{ops::Range, time::Duration};
 
@@ -10,7 +10,7 @@ use rand_pcg::Pcg64Mcg;
 pub(super) struct Dice(Pcg64Mcg);
 
 impl Dice {
-    /// The stream named `concern` of the run with `seed`.
+    /// Creates the random stream with id `stream` for the run with `seed`.
     pub(super) fn new(seed: u64, concern: u64) -> Self {
         let mixed = xxhash_rust::xxh3::xxh3_128_with_seed(&concern.to_le_bytes(), seed);
         Self(Pcg64Mcg::from_seed(mixed.to_le_bytes()))
@@ -20,26 +20,26 @@ impl Dice {
         self.0.next_u64()
     }
 
-    /// Whether something with that probability happens. Draws nothing when it is certain or impossible.
+    /// Returns `true` with the given probability. Consumes no random number if the probability is 0 or 1.
     pub(super) fn chance(&mut self, probability: f64) -> bool {
         if probability <= 0.0 {
             return false;
         }
-        // 53 bits are what a float between 0 and 1 holds.
+        // An `f64` has 53 bits of precision.
         probability >= 1.0 || ((self.next() >> 11) as f64) < probability * (1_u64 << 53) as f64
     }
 
-    /// A number below `bound`; 0 for a bound of 0. The bias is below 2⁻³² for bounds below 2³².
+    /// Returns a random number below `bound`, or 0 if `bound` is 0. The bias is below 2⁻³² for bounds below 2³².
     pub(super) fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A draw from the exponential distribution with the mean 1.
+    /// Samples the exponential distribution with mean 1.
     pub(super) fn exponential(&mut self) -> f64 {
         -(((self.next() >> 11) + 1) as f64 / (1_u64 << 53) as f64).ln()
     }
 
-    /// A duration in the range, which may be empty: then its start.
+    /// Returns a random duration in `range`, or its start if the range is empty.
     pub(super) fn duration(&mut self, range: &Range<Duration>) -> Duration {
         let width = range.end.saturating_sub(range.start).as_nanos() as u64;
         range.start + Duration::from_nanos(self.below(width))

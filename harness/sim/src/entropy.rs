@@ -1,15 +1,16 @@
-//! Chance and time on a simulation's thread: what the C library would ask the kernel for, we answer from the seed.
+//! Overrides the C library's clock and random functions, so that simulation threads get virtual time and seeded
+//! randomness.
 //!
-//! Models: `getrandom`, `clock_gettime` and `gettimeofday`, on threads that have entered a simulation. That covers
-//! `RandomState`, `SystemTime`, `Instant` and the random crates that go through the C library, in our code and in
-//! dependencies. All other threads get the real calls.
+//! `getrandom`, `clock_gettime` and `gettimeofday` are intercepted on threads that have entered a simulation. This
+//! covers `RandomState`, `SystemTime`, `Instant` and random crates that use the C library, including in dependencies.
+//! All other threads get the real calls.
 //!
-//! Does not model: raw system calls (`rand` 0.8 makes one), reads of `/dev/urandom`, the processor's own counters and
-//! random instructions, and sleeping. A simulation thread must never sleep.
+//! Not intercepted: raw system calls (`rand` 0.8 makes one), reads of `/dev/urandom`, CPU counters and random
+//! instructions, and sleeping. A simulation thread must never sleep.
 //!
-//! It works because the executable's own definition of a symbol wins over the C library's, at link time. Linux with a
-//! dynamically linked C library only. [`enter`] checks that it does work and refuses to go on otherwise.
-#![expect(unsafe_code, reason = "taking the place of C library functions cannot be said in safe Rust")]
+//! The linker prefers the executable's definition of a symbol over the C library's. This works only on Linux with a
+//! dynamically linked C library. [`enter`] verifies the override and fails if it is not in effect.
+#![expect(unsafe_code, reason = "overriding C library functions requires unsafe code")]
 
 use std::{
     cell::Cell,
@@ -27,10 +28,11 @@ use super::SimError;
 /// The wall clock at the start of every simulation: 2026-01-01 00:00:00 UTC, since the Unix epoch.
 pub const EPOCH: Duration = Duration::from_secs(1_767_225_600);
 
-/// The monotonic clock at the start: far enough from zero that nobody computes an instant before the first.
+/// The initial value of the monotonic clock. It is large enough that subtracting a duration from an `Instant` does not
+/// underflow.
 const MONOTONIC_BASE: Duration = Duration::from_secs(1_000_000);
 
-/// The virtual clock and the source of chance that the threads of one simulation share. They run in turns, so that
+/// The virtual clock and random generator shared by the threads of one simulation. Only one thread runs at a time, so
 /// relaxed atomics suffice.
 #[derive(Debug)]
 struct Source {
@@ -41,12 +43,13 @@ struct Source {
 }
 
 thread_local! {
-    /// Null outside a simulation. A plain pointer, because a thread-local with a destructor may not be used from
-    /// functions that the C library can call at any moment of a thread's life; [`Entered`] keeps its target alive.
+    /// The current thread's simulation, or null. This is a raw pointer because the overridden functions can be called
+    /// at any point in a thread's life, when a thread-local with a destructor may be unusable. [`EnterGuard`] keeps the
+    /// target alive.
     static CURRENT: Cell<*const Source> = const { Cell::new(ptr::null()) };
 }
 
-/// This thread lives in virtual time until the value is dropped.
+/// Keeps the current thread on virtual time and seeded randomness until it is dropped.
 #[derive(Debug)]
 pub struct Entered {
     source: Arc<Source>,
@@ -54,8 +57,8 @@ pub struct Entered {
 }
 
 impl Entered {
-    /// A ticket with which another thread of the same simulation may enter. Only one of the threads may run at a time,
-    /// or chance is drawn in an order that differs between runs.
+    /// Returns a handle with which another thread can join this simulation. Only one thread may run at a time, or the
+    /// order of random draws becomes nondeterministic.
     pub fn ticket(&self) -> Ticket {
         Ticket(Arc::clone(&self.source))
     }
@@ -67,36 +70,36 @@ impl Drop for Entered {
     }
 }
 
-/// See [`Entered::ticket`].
+/// Lets another thread join a simulation. See [`EnterGuard::ticket`].
 #[derive(Clone, Debug)]
 pub struct Ticket(Arc<Source>);
 
 impl Ticket {
-    /// Puts the calling thread into the simulation that the ticket is from.
+    /// Makes the calling thread join this handle's simulation.
     pub fn enter(self) -> Entered {
         let previous = CURRENT.replace(Arc::as_ptr(&self.0));
         Entered { source: self.0, previous }
     }
 }
 
-/// The ticket of the simulation that the calling thread is in, if it is in one.
+/// Returns a handle to the calling thread's simulation, or `None` outside a simulation.
 pub fn ticket() -> Option<Ticket> {
     let current = CURRENT.get();
     if current.is_null() {
         return None;
     }
-    // SAFETY: the pointer came from `Arc::as_ptr`, and the `Entered` that set it holds a strong count.
+    // SAFETY: the pointer came from `Arc::as_ptr`, and the `EnterGuard` that set it holds a strong count.
     unsafe {
         Arc::increment_strong_count(current);
         Some(Ticket(Arc::from_raw(current)))
     }
 }
 
-/// Puts the calling thread into a new simulation: from now on its clocks stand still at the start, and what it draws
-/// from the kernel comes from `seed`.
+/// Starts a new simulation on the calling thread. The thread's clocks show the virtual start time until the simulation
+/// advances them, and its randomness comes from `seed`.
 ///
 /// # Errors
-/// [`SimError::EntropyNotLinked`] when this executable asks the real clock all the same.
+/// [`SimError::EntropyNotLinked`] if this executable still reads the real clock.
 pub fn enter(seed: u64) -> Result<Entered, SimError> {
     let source = Arc::new(Source { nanos: AtomicU64::new(0), state: AtomicU64::new(seed) });
     let entered = Ticket(source).enter();
@@ -105,7 +108,8 @@ pub fn enter(seed: u64) -> Result<Entered, SimError> {
     if wall == std::time::UNIX_EPOCH + EPOCH { Ok(entered) } else { Err(SimError::EntropyNotLinked) }
 }
 
-/// Sets the virtual time of the calling thread's simulation, nanoseconds since its start. Nothing happens outside one.
+/// Sets the virtual time of the calling thread's simulation, in nanoseconds since its start. Does nothing outside a
+/// simulation.
 pub(super) fn set_time(nanos: u64) {
     if let Some(source) = current() {
         source.nanos.store(nanos, Relaxed);
@@ -113,8 +117,8 @@ pub(super) fn set_time(nanos: u64) {
 }
 
 fn current<'a>() -> Option<&'a Source> {
-    // SAFETY: null, or kept alive by the `Entered` that set it, which is neither `Send` nor dropped while a function of
-    // this module runs on its thread.
+    // SAFETY: the pointer is null, or is kept alive by the `EnterGuard` that set it. That guard is not `Send`, and is
+    // not dropped while a function of this module runs on its thread.
     unsafe { CURRENT.get().as_ref() }
 }
 
@@ -126,7 +130,7 @@ fn splitmix64(state: &AtomicU64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// What `clock` shows, or `None` if it is not a clock that we take the place of (processor time stays real).
+/// Returns the virtual time of `clock`, or `None` for a clock that is not overridden, such as CPU time.
 fn read_clock(source: &Source, clock: libc::clockid_t) -> Option<Duration> {
     let base = match clock {
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE | libc::CLOCK_TAI => EPOCH,
@@ -138,7 +142,7 @@ fn read_clock(source: &Source, clock: libc::clockid_t) -> Option<Duration> {
     Some(base + Duration::from_nanos(source.nanos.load(Relaxed)))
 }
 
-/// The C library's own function of that name: the next definition after ours.
+/// Looks up the C library's original function `name` with `RTLD_NEXT`, and caches its address.
 fn next_definition(cache: &AtomicPtr<c_void>, name: &CStr) -> *mut c_void {
     let cached = cache.load(Relaxed);
     if !cached.is_null() {
@@ -158,13 +162,13 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, out: *mut libc::t
     static REAL: AtomicPtr<c_void> = AtomicPtr::new(ptr::null_mut());
     if let Some(time) = current().and_then(|source| read_clock(source, clock)) {
         let spec = libc::timespec { tv_sec: time.as_secs() as _, tv_nsec: time.subsec_nanos().into() };
-        // SAFETY: the caller vouches for `out`.
+        // SAFETY: the caller guarantees that `out` is valid for writing.
         unsafe { out.write(spec) };
         return 0;
     }
     let real = next_definition(&REAL, c"clock_gettime");
     if real.is_null() {
-        // SAFETY: the same contract as the function that it stands in for.
+        // SAFETY: the system call has the same contract as this function.
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, out) } as c_int;
     }
     // SAFETY: the symbol is the C library's `clock_gettime`, of this type.
@@ -178,12 +182,12 @@ pub unsafe extern "C" fn gettimeofday(out: *mut libc::timeval, zone: *mut c_void
     if let Some(time) = current().and_then(|source| read_clock(source, libc::CLOCK_REALTIME)) {
         let value = libc::timeval { tv_sec: time.as_secs() as _, tv_usec: time.subsec_micros().into() };
         if !out.is_null() {
-            // SAFETY: the caller vouches for `out`.
+            // SAFETY: the caller guarantees that `out` is valid for writing.
             unsafe { out.write(value) };
         }
         return 0;
     }
-    // SAFETY: the same contract as the function that it stands in for.
+    // SAFETY: the system call has the same contract as this function.
     unsafe { libc::syscall(libc::SYS_gettimeofday, out, zone) as c_int }
 }
 
@@ -192,16 +196,16 @@ pub unsafe extern "C" fn gettimeofday(out: *mut libc::timeval, zone: *mut c_void
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, len: usize, flags: c_uint) -> isize {
     let Some(source) = current() else {
-        // SAFETY: the same contract as the function that it stands in for.
+        // SAFETY: the system call has the same contract as this function.
         return unsafe { libc::syscall(libc::SYS_getrandom, buffer, len, flags) } as isize;
     };
-    // SAFETY: the caller vouches for `buffer` and `len`; bytes need no alignment.
+    // SAFETY: the caller guarantees that `buffer` has `len` writable bytes. Bytes need no alignment.
     let mut rest = buffer.cast::<u8>();
     let mut left = len;
     while left > 0 {
         let word = splitmix64(&source.state).to_le_bytes();
         let count = left.min(word.len());
-        // SAFETY: `rest` has `left >= count` writable bytes; `word` is our own.
+        // SAFETY: `rest` has `left >= count` writable bytes, and cannot overlap the local `word`.
         unsafe {
             ptr::copy_nonoverlapping(word.as_ptr(), rest, count);
             rest = rest.add(count);

@@ -1,17 +1,17 @@
-//! The simulated world: machines, their processes, network and disks, in virtual time, from one seed. Only this folder
-//! names turmoil.
+//! A deterministic simulation of machines, processes, the network and disks, in virtual time and from one seed. Only
+//! this module uses turmoil.
 //!
-//! All machines run on one host of turmoil's, which never crashes in its sense. There runs a machine's kernel (network
-//! stack, disk), and on that the process, broker or client code, which sees nothing but its [`SimPlatform`]. Kill,
-//! power loss, restart and pause are ours, so that a killed process's kernel still says goodbye, and a machine without
-//! power does not.
+//! All machines run on a single turmoil host, which never crashes. Each machine has a kernel (network stack and disk)
+//! and a process (broker or client code) that sees only its [`SimPlatform`]. Kill, power loss, restart and pause are
+//! implemented here instead of by turmoil. This lets the kernel close the connections of a killed process, while a
+//! machine without power sends nothing.
 //!
-//! Models: what the headers of [`net`], [`disk`], `machine`, `processor`, `clock` and [`entropy`] say. Does not model:
-//! the speed of healthy processors (polls take no time), memory.
+//! The models are described in [`net`], [`disk`], `machine`, `processor`, `clock` and [`entropy`]. Not modelled:
+//! memory, and the speed of a healthy CPU (polls take no time).
 //!
 //! # Time
-//! Everything that happens in the world happens in the order of its times, which are whole milliseconds: timers and
-//! latencies are rounded up. A [`World::step`] lets one tick pass; between two steps the orchestrator acts.
+//! Events happen in time order. Timers and latencies are rounded up to whole milliseconds. [`World::step`] advances
+//! time by one tick, and the orchestrator acts between steps.
 
 mod bare;
 mod chaos;
@@ -48,29 +48,29 @@ pub use trace::{Divergence, TraceEvent, TraceKind, TraceMode, first_difference};
 pub use watchdog::{run_watched, waiting};
 pub use world::{ObservationSink, World, WorldConfig};
 
-/// A future of a process.
+/// A boxed future that need not be `Send`, as run by a simulated process.
 pub type LocalBoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
-/// A machine of the world, in order of addition.
+/// Identifies a simulated machine. Machines are numbered in the order in which they were added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MachineId(pub u32);
 
-/// Why a simulation cannot go on. Always a bug of the simulated program or of the simulator.
+/// A fatal simulation error. It always indicates a bug in the simulated program or in the simulator.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SimError {
     /// A task panicked.
     #[error("{} panicked in task `{task}`: {message}", machine.as_deref().unwrap_or("the simulation"))]
     Panic { machine: Option<String>, task: &'static str, message: String },
-    /// A tick did not end.
+    /// A tick did not finish within the real-time limit.
     #[error("virtual time has stood still for {waited:?} of real time, probably in an endless loop; {last} ran last")]
     Stuck { waited: Duration, last: String },
-    /// The engine failed.
+    /// The simulation engine failed.
     #[error("the simulation engine failed: {0}")]
     Engine(String),
-    /// A node is to run a broker that this program does not have.
+    /// A node is configured to run a broker release that is not built into this executable.
     #[error("{0}")]
     Release(String),
-    /// The executable reads the real clock: nothing in it would be repeatable.
+    /// The executable reads the real clock, so its runs would not be deterministic.
     #[error("this executable does not use Ferret's clock and entropy functions; link it dynamically, on Linux")]
     EntropyNotLinked,
 }

@@ -1,6 +1,6 @@
-//! What brokers say through `tracing`, with the machine that said it and the virtual time.
+//! Captures the brokers' `tracing` output, tagged with the machine and the virtual time.
 //!
-//! Listening changes nothing in a run: what is said is formatted and kept, and nobody in the simulation can tell.
+//! Capturing only formats and stores events. It does not affect the run.
 
 use std::{
     cell::Cell,
@@ -22,7 +22,7 @@ thread_local! {
     static SPEAKER: Cell<Option<(MachineId, Nanos)>> = const { Cell::new(None) };
 }
 
-/// Whatever is said from now on, `machine` says, at `now`.
+/// Attributes subsequent log events on this thread to `machine` at time `now`.
 pub(super) fn speaks(machine: MachineId, now: u64) {
     SPEAKER.set(Some((machine, Nanos(now))));
 }
@@ -32,13 +32,13 @@ pub(super) fn speaks(machine: MachineId, now: u64) {
 pub struct LogLine {
     pub at: Nanos,
     pub machine: MachineId,
-    /// `INFO` and its like.
+    /// The log level, such as `INFO`.
     pub level: &'static str,
     /// The message, then its fields.
     pub text: String,
 }
 
-/// Runs `f` and gives what brokers said meanwhile on this thread, in order.
+/// Runs `f`, and returns its result with the lines that brokers logged on this thread, in order.
 pub fn listen<R>(f: impl FnOnce() -> R) -> (R, Vec<LogLine>) {
     let heard = Arc::new(Mutex::new(Vec::new()));
     let ear = Ear { heard: Arc::clone(&heard), spans: AtomicU64::new(1) };
@@ -49,7 +49,7 @@ pub fn listen<R>(f: impl FnOnce() -> R) -> (R, Vec<LogLine>) {
 
 struct Ear {
     heard: Arc<Mutex<Vec<LogLine>>>,
-    /// The next span's number. What spans say is not kept: brokers open none.
+    /// The next span id. Span data is not stored, because brokers create no spans.
     spans: AtomicU64,
 }
 
@@ -106,7 +106,7 @@ mod tests {
     #[test]
     fn what_a_broker_says_is_heard_with_machine_and_time() {
         let ((), lines) = listen(|| {
-            tracing::info!(target: "warren::test", "said before anyone speaks");
+            tracing::info!(target: "warren::test", "logged before a machine is set");
             speaks(MachineId(2), 7);
             tracing::info!(target: "warren::test", term = 3, "became leader");
             tracing::info!(target: "elsewhere", "not a broker");

@@ -1,10 +1,13 @@
-//! A machine: a kernel that lasts as long as the world, and a process that comes and goes.
+//! A simulated machine: a kernel that runs for the whole simulation, and a process that can stop and restart.
 //!
-//! Models: start, exit, kill (the tasks are gone at once; the kernel closes the process's sockets; the page cache
-//! stays), power loss (the kernel falls silent and forgets, then the tasks are gone, then the disk loses what was not
-//! synced), pause (every poll of the process's tasks is held while the kernel goes on; timers fire late). Its slow
-//! [processor](super::processor) and its [clocks](super::clock) have headers of their own. Does not model: a process
-//! that is killed half-way through a poll, memory limits.
+//! Besides start and exit, it models:
+//! - Kill: all tasks are dropped immediately, the kernel closes the process's sockets, and the page cache survives.
+//! - Power loss: the kernel discards its network state without sending anything, then the tasks are dropped, then the
+//!   disk loses unsynced data.
+//! - Pause: the process's tasks are not polled and their timers fire late, while the kernel keeps running.
+//!
+//! See also the slow [processor](super::processor) and the [clocks](super::clock). Not modelled: a kill in the middle
+//! of a poll, and memory limits.
 
 mod process;
 
@@ -36,13 +39,13 @@ use super::{
 
 pub(super) type Boot = Box<dyn Fn(SimPlatform) -> LocalBoxFuture<'static, ()>>;
 
-/// What has happened to a machine's process so far.
+/// Counters of a machine's process starts, task polls and fault effects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MachineCounters {
     pub starts: u64,
-    /// Polls of the process's tasks that a pause held back.
+    /// Task polls that were deferred because the process was paused.
     pub polls_held: u64,
-    /// Polls of the process's tasks that took place.
+    /// Task polls that ran.
     pub polls: u64,
     pub processor: ProcessorCounters,
     pub clock: ClockCounters,
@@ -61,16 +64,16 @@ pub(super) struct Machine {
     boot: Boot,
     process: RefCell<Option<Rc<Process>>>,
     powered: Cell<bool>,
-    /// The kernel is to boot the process at its next turn.
+    /// Whether the kernel should start the process the next time it is polled.
     start_due: Cell<bool>,
     exited: Cell<bool>,
-    /// There is a newer program on its disk.
+    /// Whether the newer version of the program is installed on this machine.
     pub(super) upgraded: Cell<bool>,
     paused: Cell<bool>,
-    /// Tasks that wanted to run during a pause.
+    /// The wakers of tasks that became ready while the process was paused.
     held: RefCell<Vec<Waker>>,
     counters: Cell<MachineCounters>,
-    /// Of a task that does nothing: the answer to a dead process that spawns a task in its last breath.
+    /// The abort handle of an empty task. Returned when a process that has already ended tries to spawn a task.
     spare: OnceCell<AbortHandle>,
 }
 
@@ -123,14 +126,14 @@ impl Machine {
         MachineCounters { processor: self.processor.counters(), clock: self.clock.counters(), ..self.counters.get() }
     }
 
-    /// What a poll costs from now on.
+    /// Sets the CPU time that each task poll takes.
     pub(super) fn slow_down(&self, cost: Duration) {
         self.trace(TraceKind::ProcessorSlowed, cost.as_nanos() as u64);
         self.processor.set_cost(self.now(), cost);
         self.kernel.with(|stack| stack.wake_kernel());
     }
 
-    /// Changes the clocks, and lets every task look whether its timers are still right.
+    /// Applies `change` to the clocks, and wakes all tasks so that they reschedule their timers.
     pub(super) fn change_clock(&self, what: u64, by: u64, change: impl FnOnce(&Clock, u64)) {
         self.world.trace(Some(self.id), TraceKind::ClockChanged, what, by);
         change(&self.clock, self.now());
@@ -154,7 +157,7 @@ impl Machine {
                     if changes == machine.clock.changes() {
                         ready!(sleep.as_mut().poll(context));
                     }
-                    // A clock that was never changed was right.
+                    // The clock rate has never changed, so the timer fired at the correct time.
                     if machine.clock.changes() == 0 {
                         return Poll::Ready(());
                     }
@@ -179,7 +182,7 @@ impl Machine {
         self.exited.get()
     }
 
-    /// Powers the machine on and has its process booted; nothing if it runs.
+    /// Powers the machine on and schedules its process to start. Does nothing if the process is running.
     pub(super) fn start(&self) {
         if self.is_running() {
             return;
@@ -191,7 +194,7 @@ impl Machine {
         self.kernel.with(|stack| stack.wake_kernel());
     }
 
-    /// Ends the process, as signal 9 would; nothing if none runs.
+    /// Kills the process, like `SIGKILL`. Does nothing if it is not running.
     pub(super) fn kill(&self) {
         if !self.is_running() {
             return;
@@ -202,27 +205,27 @@ impl Machine {
         self.kernel.with(|stack| stack.process_ended(now));
     }
 
-    /// Sends the process what signal 15 is to real ones; nothing if none runs.
+    /// Requests a graceful shutdown of the process, like `SIGTERM`. Does nothing if it is not running.
     pub(super) fn tell_to_stop(&self) {
         if let Some(process) = &*self.process.borrow() {
             process.tell_to_stop();
         }
     }
 
-    /// Takes the power away.
+    /// Simulates a power loss: ends the process, and discards network state and unsynced data.
     pub(super) fn power_off(&self) {
         if !self.powered.replace(false) {
             return;
         }
         self.trace(TraceKind::PowerLost, 0);
-        // Silence comes first: what the process's destructors say must reach nobody.
+        // Clear the network stack first, so that the process's destructors cannot send any packets.
         self.kernel.with(|stack| stack.power_lost());
         self.end_process();
         self.kernel.with(|stack| stack.power_lost());
         self.disk.lose_power();
     }
 
-    /// Drops everything of the process, now.
+    /// Drops the process and all its tasks immediately.
     pub(super) fn end_process(&self) {
         self.start_due.set(false);
         self.held.take();
@@ -248,7 +251,7 @@ impl Machine {
         }
     }
 
-    /// The kernel, for as long as the world lasts.
+    /// Runs the machine's kernel task until the simulation ends.
     pub(super) async fn run(self: Rc<Self>) {
         #[expect(clippy::disallowed_methods, reason = "this is the kernel, below the platform")]
         let spare = tokio::task::spawn_local(async {});
@@ -258,7 +261,7 @@ impl Machine {
         poll_fn(|context| self.serve(context, &mut timer, &mut out)).await
     }
 
-    /// Takes in what the wire brings.
+    /// Handles the arrival of the packet identified by `token`.
     pub(super) fn arrive(&self, token: u64) {
         let powered = self.powered.get();
         let arrival = self.world.wire.borrow_mut().arrive(self.now(), token, powered);
@@ -278,7 +281,7 @@ impl Machine {
         self.kernel.with(|stack| stack.receive(now, segment, || self.world.fresh_connection()));
     }
 
-    /// One turn of the kernel: boots the process if asked to, sends what is to be sent, sets its timer.
+    /// Runs the kernel once: starts the process if requested, sends pending segments and sets the timer.
     fn serve(self: &Rc<Self>, context: &mut Context<'_>, timer: &mut KernelTimer, out: &mut Vec<Segment>) -> Poll<()> {
         self.world.read_clock();
         self.kernel.with(|stack| stack.set_kernel(context.waker()));
@@ -299,8 +302,8 @@ impl Machine {
         }
     }
 
-    /// Sends what the links held up until now, whether or not the machine still has power: it left long ago. When the
-    /// next is due.
+    /// Releases the delayed packets that are now due, and returns when the next is due. This also happens without
+    /// power, because the packets have already left the machine.
     fn forward_held_up(&self, now: u64) -> Option<u64> {
         let mut wire = self.world.wire.borrow_mut();
         while let Some((token, to)) = wire.due(self.id, now) {
@@ -316,7 +319,7 @@ impl Machine {
         let (a, b, to) = (segment.trace_a(), segment.trace_b(), segment.to);
         let trace = |kind| self.world.trace(Some(self.id), kind, a, b);
         if to == self.id {
-            // The loopback device neither loses nor waits.
+            // Loopback has no loss and no latency.
             trace(TraceKind::PacketReceived);
             self.take_in(segment);
             return;
@@ -359,7 +362,7 @@ impl Machine {
         );
     }
 
-    /// The process has come to its end by itself.
+    /// Cleans up after the process exits by itself.
     fn exit(&self) {
         self.trace(TraceKind::ProcessExited, 0);
         self.exited.set(true);
@@ -376,8 +379,8 @@ fn earlier(a: Option<u64>, b: Option<u64>) -> Option<u64> {
     }
 }
 
-/// One timer for many deadlines, at the earliest of them or before: a kernel's for its streams, the network's for what
-/// is under way.
+/// A single timer for many deadlines, which fires no later than the earliest. Kernels use it for stream timers, and the
+/// network for packet arrivals.
 pub(super) struct KernelTimer {
     sleep: Pin<Box<Sleep>>,
     armed: Option<u64>,
@@ -388,7 +391,7 @@ impl KernelTimer {
         Self { sleep: Box::pin(world.sleep(Duration::ZERO)), armed: Some(0) }
     }
 
-    /// Sets the timer and tells whether it has fired already.
+    /// Arms the timer for `deadline`, unless it is set for an earlier time. Returns whether it has fired.
     pub(super) fn fires(&mut self, now: u64, deadline: Option<u64>, context: &mut Context<'_>) -> bool {
         if let Some(deadline) = deadline
             && self.armed.is_none_or(|armed| deadline < armed)

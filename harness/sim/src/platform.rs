@@ -1,11 +1,11 @@
-//! What a simulated process sees of the world: its machine's network, disk and clocks, chance, and tasks.
+//! The platform of a simulated process: network, disk, clocks, randomness and tasks.
 //!
-//! Models: one process of one thread, whose tasks, sleeps, streams and files end with it. Names resolve at once and to
-//! the right machine, or there is none of that name. Each machine has its own stream of chance, so that what one node
-//! draws does not depend on how many others there are.
+//! It models a single-threaded process whose tasks, timers, streams and open files end with it. Name resolution is
+//! instant and always correct. Each machine has its own random stream, so its numbers do not depend on how many other
+//! machines exist.
 //!
-//! Does not model: name servers that are slow, stale or wrong, limits on open files, sockets, memory or tasks, threads,
-//! and signals: a process ends from one instant to the next, or by itself.
+//! Not modelled: slow, stale or wrong DNS, limits on files, sockets, memory or tasks, threads, and signals other than a
+//! kill or a stop request.
 
 use std::{future::Future, io, rc::Rc, time::Duration};
 
@@ -20,7 +20,7 @@ use super::{
     stable_hash,
 };
 
-/// The simulated world, seen by one life of one process: of a broker or of a client.
+/// The interface through which one incarnation of a broker or client process accesses the simulation.
 #[derive(Clone)]
 pub struct SimPlatform {
     process: Rc<Process>,
@@ -32,7 +32,7 @@ impl SimPlatform {
         Self { process, disk }
     }
 
-    /// Pends until somebody wants the process to end.
+    /// Completes when a graceful shutdown of the process is requested.
     pub fn told_to_stop(&self) -> impl Future<Output = ()> + 'static {
         let process = Rc::clone(&self.process);
         async move { process.told_to_stop().await }
@@ -43,22 +43,22 @@ impl SimPlatform {
         self.process.machine.id
     }
 
-    /// Whether the process is of a newer program than the machine's first one: see [`super::World::upgrade`].
+    /// Returns whether the machine has been upgraded to the newer program. See [`super::World::upgrade`].
     pub fn is_upgraded(&self) -> bool {
         self.process.machine.upgraded.get()
     }
 
-    /// The machine's name, by which others dial it.
+    /// Returns the machine's host name.
     pub fn name(&self) -> &str {
         &self.process.machine.name
     }
 
-    /// True time since the start of the simulation, whatever the machine's clocks show.
+    /// Returns the true time since the start of the simulation, ignoring clock faults.
     pub fn nanos(&self) -> Nanos {
         Nanos(self.process.machine.now())
     }
 
-    /// Pulls the cable of every stream of the machine: silence, on both sides. Later streams are well.
+    /// Drops all current connections of the machine without notifying peers. New connections work normally.
     pub fn unplug(&self) {
         self.process.machine.kernel.with(super::net::Stack::unplug);
     }
@@ -123,7 +123,7 @@ impl Platform for SimPlatform {
     }
 
     fn observe(&self, observation: Observation) {
-        // A dying process's destructors have no say.
+        // Ignore observations from the destructors of a process that has ended.
         if !self.process.is_alive() {
             return;
         }
@@ -146,7 +146,7 @@ impl Platform for SimPlatform {
     }
 }
 
-/// `host:port`.
+/// Parses an address of the form `host:port`.
 fn split(address: &str) -> io::Result<(&str, u16)> {
     let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     parts.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, format!("`{address}` is not host:port")))

@@ -1,11 +1,12 @@
-//! The processor of a machine, when it is slow: each poll of one of the process's tasks occupies it for a while.
+//! The slow CPU fault: each task poll occupies the machine's processor for a fixed time.
 //!
-//! Models: one processor that serves the polls of all tasks in the order in which they were woken, each for a fixed
-//! cost; those that come while it is busy wait. Over a while, at most 1/cost polls per second take place.
+//! One processor serves all tasks in the order in which they were woken. Tasks wait while it is busy, so on average at
+//! most 1/cost polls run per second. Without the fault, polls take no time.
 //!
-//! Does not model: work that costs more than other work, several processors, preemption. What a poll does takes effect
-//! when it begins, and the cost is charged after it. Time is handed out in slices of a millisecond, the resolution of
-//! the engine's timers: polls that fit into one slice take place at one moment. Without the fault polls take no time.
+//! A poll takes effect when it begins, and its cost is charged afterwards. Time is allocated in 1 ms slices, the
+//! resolution of the engine's timers. All polls in one slice run at the same instant.
+//!
+//! Not modelled: polls with different costs, multiple processors and preemption.
 
 use std::{
     cell::{Cell, RefCell},
@@ -15,10 +16,10 @@ use std::{
     time::Duration,
 };
 
-/// The processor may run ahead of time by less than this.
+/// The length of a time slice. A poll may start if the processor becomes free within this time.
 const SLICE: u64 = 1_000_000;
 
-/// Where a task stands with the processor.
+/// Whether a task is queued for the processor, or has been granted its next poll.
 #[derive(Default)]
 pub(super) struct Turn {
     queued: Cell<bool>,
@@ -31,19 +32,19 @@ struct Waiting {
     since: u64,
 }
 
-/// What being slow has done so far.
+/// Counters of the effects of a slow processor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessorCounters {
-    /// Polls that had to wait for the processor, and for how long in all.
+    /// Polls that had to wait for the processor. `delayed_for` is their total wait.
     pub polls_delayed: u64,
     pub delayed_for: Duration,
-    /// Time that polls have occupied it.
+    /// The total processor time used by polls.
     pub busy_for: Duration,
 }
 
 #[derive(Default)]
 pub(super) struct Processor {
-    /// Nanoseconds that a poll costs; 0: the processor is not slow.
+    /// The cost of one poll in nanoseconds. 0 if the processor is not slowed.
     cost: Cell<u64>,
     busy_until: Cell<u64>,
     waiting: RefCell<VecDeque<Waiting>>,
@@ -59,7 +60,7 @@ impl Processor {
         self.cost.get() > 0
     }
 
-    /// Zero: not slow, and what waits goes on.
+    /// Sets the cost of a poll. Zero ends the fault and wakes all waiting tasks.
     pub(super) fn set_cost(&self, now: u64, cost: Duration) {
         self.cost.set(cost.as_nanos() as u64);
         self.busy_until.set(now);
@@ -68,7 +69,7 @@ impl Processor {
         }
     }
 
-    /// Whether a task may be polled now. If not it is woken when it may, for which [`Self::grant`] has to be called.
+    /// Returns whether a task may be polled now. If not, the task is queued until a call to [`Self::grant`] wakes it.
     pub(super) fn admit(&self, now: u64, turn: &Rc<Turn>, waker: &Waker) -> bool {
         if turn.granted.take() {
             return true;
@@ -97,7 +98,8 @@ impl Processor {
         self.counters.set(counters);
     }
 
-    /// Gives their turn to as many tasks as there is room for. When there is room again, if more wait.
+    /// Wakes as many waiting tasks as fit in the current slice. If tasks remain queued, returns when the processor is
+    /// next free.
     pub(super) fn grant(&self, now: u64) -> Option<u64> {
         while self.has_room(now) {
             let Waiting { turn, waker, since } = self.waiting.borrow_mut().pop_front()?;
@@ -113,7 +115,7 @@ impl Processor {
         (!self.waiting.borrow().is_empty()).then(|| self.busy_until.get())
     }
 
-    /// The process is gone, and all that waited with it.
+    /// Discards all waiting tasks after the process has ended.
     pub(super) fn clear(&self) {
         self.waiting.take();
     }

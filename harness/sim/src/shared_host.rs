@@ -1,8 +1,8 @@
-//! The one host of turmoil's, on which all machines run, and the network between them.
+//! The single turmoil host that runs all machines and delivers their packets.
 //!
-//! Turmoil wakes each host at every tick and looks at every pair of them, which would be most of the work where little
-//! happens. So there is one host, whose runtime goes from event to event. Each machine has its own kernel, process,
-//! disk and clocks, and its own links on our wire.
+//! Turmoil wakes every host and checks every pair of hosts on each tick, which would dominate the cost of a mostly idle
+//! run. With a single host, the runtime skips from event to event. Each machine still has its own kernel, process,
+//! disk, clocks and links.
 
 use std::{
     cell::RefCell,
@@ -26,7 +26,7 @@ pub(super) struct SharedHost {
 }
 
 impl SharedHost {
-    /// Lets a machine run here from the next step on.
+    /// Adds a machine, which starts running at the next step.
     pub(super) fn add(&self, machine: Rc<Machine>) {
         self.new.borrow_mut().push(machine);
         if let Some(waker) = self.waker.take() {
@@ -34,7 +34,7 @@ impl SharedHost {
         }
     }
 
-    /// The host's software, for as long as the world lasts.
+    /// The host's main task. It starts kernels and delivers packets until the simulation ends.
     pub(super) async fn run(self: Rc<Self>, world: Weak<Shared>) -> turmoil::Result {
         let mut timer = world.upgrade().map(|world| KernelTimer::new(&world));
         poll_fn(|context| {
@@ -47,7 +47,7 @@ impl SharedHost {
         .await
     }
 
-    /// Lets the kernels of new machines run.
+    /// Spawns the kernel tasks of newly added machines.
     fn begin(&self, context: &Context<'_>) {
         for machine in mem::take(&mut *self.new.borrow_mut()) {
             #[expect(clippy::disallowed_methods, reason = "these are kernels, below the platform")]
@@ -57,7 +57,7 @@ impl SharedHost {
     }
 }
 
-/// Lets everything arrive that is there by now, and sets the timer for the next.
+/// Delivers all packets that are due, and sets the timer for the next arrival.
 fn carry(context: &mut Context<'_>, world: &Shared, timer: &mut KernelTimer) {
     world.flight.borrow_mut().set_carrier(context.waker());
     loop {

@@ -1,14 +1,14 @@
-//! A hash of a value that is the same in every process: XXH3 of what the value writes to a [`Hasher`].
+//! A hash that is stable across processes: XXH3 of the bytes that a value writes to a [`Hasher`].
 
 use std::hash::{Hash, Hasher};
 
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-/// Nearly all events and observations write no more.
+/// The size of the hash input buffer. Nearly all events and observations fit in it.
 const SHORT_BYTES: usize = 96;
 
 pub fn stable_hash(value: &impl Hash) -> u64 {
-    // To set up a stream and feed it field by field takes three times as long as to hash the same bytes at once.
+    // Hashing one buffer is three times as fast as feeding a streaming hasher field by field.
     let mut short = Short { bytes: [0; SHORT_BYTES], written: 0 };
     value.hash(&mut short);
     if short.written <= SHORT_BYTES {
@@ -19,7 +19,7 @@ pub fn stable_hash(value: &impl Hash) -> u64 {
     stream.digest()
 }
 
-/// Keeps what is written as far as there is room, and counts all of it.
+/// Collects hash input in a fixed buffer. `written` also counts the bytes that did not fit.
 struct Short {
     bytes: [u8; SHORT_BYTES],
     written: usize,

@@ -1,8 +1,7 @@
-//! Everything that happened, folded into one number: two runs are the same run when their trace hashes agree.
+//! The trace hash of a run. Two runs are considered identical if their trace hashes match.
 //!
-//! Packets, disk operations, process events, observations and client operations each leave a record of fixed size.
-//! Contents are not hashed, only their shape (lengths, positions, numbers); what differs in content soon differs in
-//! shape.
+//! Each packet, disk operation, process event, observation and client operation adds a fixed-size record. Only metadata
+//! (lengths, positions, numbers) is hashed, because a difference in content soon causes a difference in metadata.
 
 use std::{
     cell::{Cell, RefCell},
@@ -15,48 +14,48 @@ use xxhash_rust::xxh3::Xxh3Default;
 
 use super::MachineId;
 
-/// Whether the events themselves are kept.
+/// Whether trace events are stored as well as hashed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TraceMode {
     /// Only the rolling hash and the count.
     #[default]
     HashOnly,
-    /// Every event too, 40 bytes each, for comparing two runs.
+    /// Also stores every event (40 bytes each), for comparing two runs.
     Record,
 }
 
-/// What kind of event it was, and what its two arguments mean.
+/// The type of a trace event, which determines the meaning of its arguments `a` and `b`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum TraceKind {
     /// `a`: receiver and connection, `b`: sequence number and length.
     PacketSent,
     PacketReceived,
-    /// Dropped by a cut, at either end of its way.
+    /// A packet was dropped on a cut link, when sent or on arrival.
     PacketCut,
-    /// Lost by chance.
+    /// A packet was dropped by random loss.
     PacketLost,
     PacketDuplicated,
-    /// Held up by latency, a bottleneck or to be overtaken.
+    /// A packet was delayed by added latency, a bandwidth limit or reordering.
     PacketHeldUp,
-    /// Found no room at a bottleneck.
+    /// A packet was dropped because the bandwidth limit's queue was full.
     PacketOverflowed,
-    /// It reached a machine without power.
+    /// A packet reached a machine without power.
     PacketUnheard,
     /// `a`: file, `b`: length.
     DiskRead,
     DiskWrite,
-    /// `a`: file (or 0 for names), `b`: bytes made durable.
+    /// An fsync completed. `a`: file (0 for the directory), `b`: bytes made durable.
     DiskSynced,
-    /// `a`: file (or 0 for names), `b`: errno.
+    /// An fsync failed. `a`: file (0 for the directory), `b`: errno.
     DiskFailed,
-    /// `a`: operation, `b`: hash of the name.
+    /// A file was created, renamed or removed. `a`: operation, `b`: hash of the name.
     DiskName,
     /// `a`: bytes lost, `b`: bytes that survived although unsynced.
     DiskPowerLoss,
     /// A bit of synced data has flipped. `a`: file, `b`: position.
     DiskRotted,
-    /// A sector landed in the place of another one. `a`: file, `b`: the two sectors.
+    /// A sector was written to the wrong location. `a`: file, `b`: the intended and the actual sector.
     DiskMisdirected,
     /// `a`: bytes that were on the old disk.
     DiskWiped,
@@ -69,27 +68,27 @@ pub enum TraceKind {
     Resumed,
     /// `a`: nanoseconds that a poll costs.
     ProcessorSlowed,
-    /// `a`: what has changed, `b`: how.
+    /// A clock fault was applied. `a`: the kind of change, `b`: its value.
     ClockChanged,
-    /// `a`: the other machine.
+    /// A link was cut. `a`: the destination machine.
     Cut,
     Uncut,
     StreamsReset,
-    /// Another property of a link has changed. `a`: the other machine, `b`: a hash of the new value.
+    /// A link impairment changed. `a`: the destination machine, `b`: a hash of the new value.
     LinkChanged,
-    /// The broker took a rare turn. `a`: the chaos point.
+    /// A chaos point fired in the broker. `a`: the chaos point.
     ChaosPoint,
     /// `a`: hash of the observation.
     Observation,
-    /// Whatever the workload records: `a` and `b` are its own.
+    /// A workload event. The workload defines `a` and `b`.
     Client,
 }
 
-/// One event.
+/// One event of the simulation trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
     pub at: Nanos,
-    /// `None`: the world itself.
+    /// `None` if the event belongs to no particular machine.
     pub machine: Option<MachineId>,
     pub kind: TraceKind,
     pub a: u64,
@@ -97,12 +96,12 @@ pub struct TraceEvent {
 }
 
 impl TraceEvent {
-    /// The number of the machine that a packet goes to, as `Segment::trace_a` packs it.
+    /// Returns the destination machine of a packet event, as packed by `Segment::trace_a`.
     pub(super) fn receiver(&self) -> usize {
         (self.a >> 48) as usize
     }
 
-    /// The event in words: when, where, what. `machines` are the names of the world's machines, see
+    /// Formats the event's time, machine and action. `machines` comes from
     /// [`World::machine_names`](super::World::machine_names).
     pub fn describe(&self, machines: &[String]) -> String {
         let name = |id: u64| usize::try_from(id).ok().and_then(|id| machines.get(id)).map_or("?", String::as_str);
@@ -110,7 +109,7 @@ impl TraceEvent {
         let place = self.machine.map_or("world", |machine| name(machine.0.into()));
         let mut text = format!("{seconds}.{nanos:09} s  {place:<8} {}", self.kind.verb());
         let (a, b) = (self.a, self.b);
-        // A string takes everything.
+        // Writing to a string cannot fail.
         let _ = match self.kind.arguments() {
             Arguments::None => Ok(()),
             Arguments::Packet => {
@@ -132,16 +131,16 @@ impl fmt::Display for TraceEvent {
     }
 }
 
-/// What the two arguments of an event are.
+/// How to format the two arguments of a trace event.
 enum Arguments {
     None,
-    /// A segment: whom it goes to on which connection, and the shape of what it says.
+    /// A segment's destination and connection, and a digest of its header.
     Packet,
-    /// A file and something about it.
+    /// A file number, and a value with this label.
     File(&'static str),
-    /// Another machine.
+    /// The id of another machine.
     Other,
-    /// One number.
+    /// One number with this label.
     Number(&'static str),
     Hash,
 }
@@ -151,12 +150,12 @@ impl TraceKind {
         match self {
             Self::PacketSent => "sends a packet",
             Self::PacketReceived => "receives a packet",
-            Self::PacketCut => "loses a packet to a cut",
-            Self::PacketLost => "loses a packet by chance",
+            Self::PacketCut => "loses a packet on a cut link",
+            Self::PacketLost => "randomly loses a packet",
             Self::PacketDuplicated => "sends a packet twice",
-            Self::PacketHeldUp => "holds a packet up",
+            Self::PacketHeldUp => "delays a packet",
             Self::PacketOverflowed => "drops a packet at a bottleneck",
-            Self::PacketUnheard => "is dark and misses a packet",
+            Self::PacketUnheard => "is powered off and misses a packet",
             Self::DiskRead => "reads",
             Self::DiskWrite => "writes",
             Self::DiskSynced => "has synced",
@@ -167,18 +166,18 @@ impl TraceKind {
             Self::DiskMisdirected => "misdirects a sector of",
             Self::DiskWiped => "gets an empty disk",
             Self::ProcessStarted => "starts",
-            Self::ProcessExited => "ends by itself",
+            Self::ProcessExited => "exits",
             Self::ProcessKilled => "is killed",
             Self::PowerLost => "loses power",
             Self::Paused => "is paused",
-            Self::Resumed => "goes on",
+            Self::Resumed => "resumes",
             Self::ProcessorSlowed => "gets a slow processor",
             Self::ClockChanged => "has its clock changed",
             Self::Cut => "no longer reaches",
             Self::Uncut => "reaches again",
             Self::StreamsReset => "has its connections reset with",
             Self::LinkChanged => "has its link changed to",
-            Self::ChaosPoint => "takes a rare turn at",
+            Self::ChaosPoint => "triggers a rare code path",
             Self::Observation => "observes",
             Self::Client => "records",
         }
@@ -195,15 +194,15 @@ impl TraceKind {
             | Self::PacketOverflowed
             | Self::PacketUnheard => Arguments::Packet,
             Self::DiskRead | Self::DiskSynced => Arguments::File("bytes"),
-            Self::DiskWrite => Arguments::File("place and bytes"),
+            Self::DiskWrite => Arguments::File("offset and length"),
             Self::DiskFailed => Arguments::File("errno"),
             Self::DiskRotted | Self::DiskMisdirected => Arguments::File("at"),
             Self::DiskPowerLoss => Arguments::Number("bytes lost"),
-            Self::DiskWiped => Arguments::Number("bytes gone"),
+            Self::DiskWiped => Arguments::Number("bytes erased"),
             Self::ChaosPoint => Arguments::Number("chaos point"),
             Self::ProcessStarted => Arguments::Number("start"),
             Self::Resumed => Arguments::Number("polls held"),
-            Self::ProcessorSlowed => Arguments::Number("nanoseconds a poll"),
+            Self::ProcessorSlowed => Arguments::Number("nanoseconds per poll"),
             Self::Cut | Self::Uncut | Self::StreamsReset | Self::LinkChanged => Arguments::Other,
             Self::ProcessExited | Self::ProcessKilled | Self::PowerLost | Self::Paused => Arguments::None,
             Self::DiskName | Self::ClockChanged | Self::Observation | Self::Client => Arguments::Hash,
@@ -211,7 +210,7 @@ impl TraceKind {
     }
 }
 
-/// Where two runs part: the position of the first difference, and the event of each (`None`: it had ended).
+/// The first difference between two traces: its index, and each run's event there (`None` if that run had ended).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Divergence {
     pub position: usize,
@@ -226,14 +225,14 @@ impl fmt::Display for Divergence {
     }
 }
 
-/// The first event that differs between two recorded runs; `None` if they are the same.
+/// Returns the first difference between two recorded traces, or `None` if they are equal.
 pub fn first_difference(first: &[TraceEvent], second: &[TraceEvent]) -> Option<Divergence> {
     let position = first.iter().zip(second).position(|(a, b)| a != b).unwrap_or(first.len().min(second.len()));
     let (a, b) = (first.get(position).copied(), second.get(position).copied());
     (a != b).then_some(Divergence { position, first: a, second: b })
 }
 
-/// The rolling record of one simulation.
+/// The rolling trace hash of one simulation and, optionally, its events.
 pub(super) struct Trace {
     hash: RefCell<Xxh3Default>,
     events: Cell<u64>,
@@ -264,17 +263,17 @@ impl Trace {
         }
     }
 
-    /// The hash over all events so far, and their number.
+    /// Returns the trace hash and the number of events so far.
     pub(super) fn hash(&self) -> (u64, u64) {
         (self.hash.borrow().digest(), self.events.get())
     }
 
-    /// Takes what was recorded; empty with [`TraceMode::HashOnly`].
+    /// Takes the recorded events. The result is empty with [`TraceMode::HashOnly`].
     pub(super) fn take(&self) -> Vec<TraceEvent> {
         self.recorded.borrow_mut().as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Drops what was recorded, and goes on as with [`TraceMode::HashOnly`].
+    /// Discards the recorded events and switches to [`TraceMode::HashOnly`].
     pub(super) fn only_hash(&self) {
         self.recorded.take();
     }

@@ -1,10 +1,10 @@
-//! Gives up on a simulation whose virtual time stands still.
+//! Detects a simulation whose virtual time has stopped advancing.
 //!
-//! All machines share one thread. A task that loops without yielding, or tasks that wake each other for ever, keep a
-//! tick from ending, and nothing inside the simulation can see that. So another thread watches. It only reads: a run
-//! that ends is the same with it as without.
+//! All machines share one thread. A task that loops without yielding, or tasks that wake each other forever, prevent a
+//! tick from ending. The simulation cannot detect this itself, so another thread monitors it. The watchdog only reads
+//! state and does not affect the run.
 //!
-//! A thread cannot be ended from outside. One that is given up runs on at the lowest priority until the process exits.
+//! A thread cannot be killed, so an abandoned simulation keeps running at the lowest priority until the process exits.
 
 use std::{
     cell::{OnceCell, RefCell},
@@ -23,17 +23,18 @@ use rustix::process::{Pid, setpriority_process};
 
 use super::{MachineId, SimError, isolate};
 
-/// How often the watcher looks. It counts its looks and reads no clock, so a suspended process is not taken for stuck.
+/// How often the watchdog checks for progress. It counts checks instead of reading a clock, so a suspended process is
+/// not reported as stuck.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
-/// Linux's nice value.
+/// The Linux nice value for the lowest scheduling priority.
 const PRIORITY_LOWEST: i32 = 19;
 
-/// As [`super::run_isolated`], but waits at most `patience` for the end of any one tick. Calls `meanwhile` on this
-/// thread many times a second.
+/// Runs `f` like [`super::run_isolated`], but fails if one tick takes longer than `timeout`. Calls `on_check` on the
+/// current thread many times per second.
 ///
 /// # Errors
-/// Those of [`super::run_isolated`]; [`SimError::Stuck`] with the task that ran last.
+/// The errors of [`super::run_isolated`], or [`SimError::Stuck`] with the task that ran last.
 pub fn run_watched<R: Send + 'static>(
     seed: u64,
     patience: Duration,
@@ -65,7 +66,7 @@ pub fn run_watched<R: Send + 'static>(
     isolate::joined(thread.join())
 }
 
-/// A task of a machine, as a number that is cheap to show to the watcher; 0 where nobody watches.
+/// A numeric id for a machine's task, which is cheap to share with the watchdog. 0 if there is no watchdog.
 #[derive(Clone, Copy)]
 pub(super) struct TaskLabel(usize);
 
@@ -80,13 +81,13 @@ impl TaskLabel {
         LABELS.with_borrow_mut(|labels| *labels.entry((machine, task)).or_insert_with(add))
     }
 
-    /// This task is polled now.
+    /// Records for the watchdog that this task is being polled.
     pub(super) fn runs(self) {
         show(|signs| signs.polled.store(self.0, Ordering::Relaxed));
     }
 }
 
-/// A tick has ended.
+/// Records for the watchdog that a tick has ended.
 pub(super) fn ticked() {
     show(|signs| {
         signs.ticks.fetch_add(1, Ordering::Relaxed);
@@ -94,7 +95,7 @@ pub(super) fn ticked() {
     });
 }
 
-/// Waits for another thread, however long that takes.
+/// Suspends the watchdog's timeout while `wait` blocks on another thread.
 pub fn waiting<R>(wait: impl FnOnce() -> R) -> R {
     show(|signs| signs.waits.store(true, Ordering::Relaxed));
     let result = wait();
@@ -102,23 +103,23 @@ pub fn waiting<R>(wait: impl FnOnce() -> R) -> R {
     result
 }
 
-/// What a simulation's thread shows of itself.
+/// The progress information that a simulation thread shares with the watchdog.
 #[derive(Default)]
 struct Signs {
     thread: OnceLock<Option<Pid>>,
     ticks: AtomicU64,
-    /// It waits for another thread, between two ticks.
+    /// Whether the simulation is waiting for another thread between two ticks.
     waits: AtomicBool,
     /// The label of the task that was polled last in this tick, or 0.
     polled: AtomicUsize,
-    /// The words for each label from 1 on.
+    /// The description of each task, indexed by its label minus one.
     tasks: Mutex<Vec<String>>,
 }
 
 impl Signs {
     fn give_up(&self, waited: Duration) -> SimError {
         if let Some(thread) = self.thread.get().copied().flatten() {
-            // If the system refuses, other runs are only slower.
+            // Ignore errors: if the priority cannot be lowered, other runs are only slowed down.
             let _ = setpriority_process(Some(thread), PRIORITY_LOWEST);
         }
         let tasks = self.tasks.lock().unwrap_or_else(PoisonError::into_inner);
@@ -136,7 +137,7 @@ fn show(change: impl FnOnce(&Signs)) {
     WATCHED.with(|slot| slot.get().map(|signs| change(signs)));
 }
 
-/// The kernel's number of the calling thread.
+/// Returns the kernel's id of the calling thread.
 fn own_thread() -> Option<Pid> {
     Pid::from_raw(fs::read_link("/proc/thread-self").ok()?.file_name()?.to_str()?.parse().ok()?)
 }

@@ -1,4 +1,4 @@
-//! The world as its orchestrator sees it: machines to add, time to let pass, things to break.
+//! The orchestrator's API for a simulation: adding machines, advancing time and injecting faults.
 
 use std::{
     cell::{Cell, RefCell},
@@ -26,34 +26,35 @@ use super::{
     trace::Trace,
 };
 
-/// Receives what brokers observe, in the order in which it happens.
+/// Receives the brokers' observations in the order in which they occur.
 pub type ObservationSink = Rc<dyn Fn(Nanos, NodeId, Observation)>;
 
-/// What turmoil calls the host of all machines.
+/// The name of the turmoil host that runs all machines.
 const HOST: &str = "world";
 
-/// The streams of chance of the network; those of machines have smaller numbers.
+/// The ids of the network's random streams. The ids of the machines' streams lie between these two.
 const LOSSES: u64 = 0;
 const LATENCIES: u64 = u64::MAX;
 
-/// What a world is made of. All times are virtual.
+/// The configuration of a simulation. All times are virtual.
 #[derive(Clone, Debug)]
 pub struct WorldConfig {
     pub seed: u64,
-    /// How far one [`World::step`] goes, between which its orchestrator can act. Smaller is finer and slower.
+    /// The time by which [`World::step`] advances. The orchestrator acts between steps, so a shorter tick is more
+    /// precise but slower.
     pub tick: Duration,
-    /// Of every segment, drawn from a truncated exponential distribution over the range; at least 1 ms, whole
-    /// milliseconds.
+    /// The range of the base latency of a segment. Latencies follow a truncated exponential distribution, in whole
+    /// milliseconds and at least 1 ms.
     pub latency: Range<Duration>,
     /// Probability that a segment is lost, on every link.
     pub loss: f64,
     /// Probability that a segment arrives twice.
     pub duplicate: f64,
-    /// How long a sync of a disk takes.
+    /// The range of fsync latencies.
     pub disk_sync: Range<Duration>,
-    /// Bytes that a disk loses together if its power fails while it writes them.
+    /// The physical sector size in bytes. A write torn by a power loss corrupts a whole sector.
     pub disk_sector: usize,
-    /// What a disk holds, in bytes.
+    /// The capacity of each disk, in bytes.
     pub disk_size: u64,
     pub streams: StreamConfig,
     pub trace: TraceMode,
@@ -79,7 +80,7 @@ impl Default for WorldConfig {
     }
 }
 
-/// What the machines share.
+/// The simulation state shared by all machines.
 pub(super) struct Shared {
     clock: Cell<u64>,
     trace: Trace,
@@ -103,8 +104,7 @@ impl Shared {
         entropy::set_time(nanos);
     }
 
-    /// Takes over the time of the machine that is about to run. Time stands still during a poll, so once per poll is
-    /// enough.
+    /// Updates the cached clock from turmoil. Time does not advance during a poll, so one call per poll is enough.
     pub(super) fn read_clock(&self) {
         if let Some(elapsed) = turmoil::sim_elapsed() {
             self.set_clock(elapsed.as_nanos() as u64);
@@ -150,7 +150,7 @@ impl Shared {
     }
 }
 
-/// One simulation. A cheap handle; all clones are the same world, and all stay on one thread.
+/// A handle to one simulation. Clones are cheap, refer to the same simulation and must stay on one thread.
 #[derive(Clone)]
 pub struct World(Rc<Inner>);
 
@@ -162,7 +162,7 @@ struct Inner {
 }
 
 impl Drop for Inner {
-    /// Processes hold their platform, which holds their machine, which holds them: cut that open.
+    /// Ends all processes, to break the reference cycle between process, platform and machine.
     fn drop(&mut self) {
         for machine in self.shared.machines.take() {
             machine.end_process();
@@ -171,14 +171,14 @@ impl Drop for Inner {
 }
 
 impl World {
-    /// An empty world at time zero. `sink` gets every observation of every process.
+    /// Creates an empty world at time zero. `sink` receives every observation of every process.
     pub fn new(config: WorldConfig, sink: ObservationSink) -> Self {
         let latency_min = config.latency.start.max(Duration::from_millis(1));
         let mut sim = turmoil::Builder::new()
             .rng_seed(config.seed)
             .epoch(UNIX_EPOCH + entropy::EPOCH)
             .tick_duration(config.tick)
-            // Without turmoil clients it never asks; the run's end is the orchestrator's business.
+            // Turmoil checks this limit only if it has clients. The orchestrator decides when the run ends.
             .simulation_duration(Duration::MAX)
             .build();
         let shared = Rc::new(Shared {
@@ -208,8 +208,8 @@ impl World {
         Self(Rc::new(Inner { config, shared, sim: RefCell::new(sim), host }))
     }
 
-    /// Adds a machine, reachable under `name`, with the process that `boot` makes at each start. It starts at the next
-    /// step. `node` is `NodeId(0)` for a client.
+    /// Adds a machine with host name `name`, which starts at the next step. `boot` creates its process on each start.
+    /// `node` is `NodeId(0)` for a client.
     ///
     /// # Panics
     /// If the name is taken.
@@ -225,7 +225,7 @@ impl World {
         id
     }
 
-    /// The same for a client.
+    /// Adds a client machine. See [`Self::add_machine`].
     ///
     /// # Panics
     /// If the name is taken.
@@ -258,15 +258,15 @@ impl World {
         machine
     }
 
-    /// What the world was made of.
+    /// Returns the configuration that the world was created with.
     pub fn config(&self) -> &WorldConfig {
         &self.0.config
     }
 
-    /// Lets one tick of virtual time pass.
+    /// Advances virtual time by one tick.
     ///
     /// # Errors
-    /// The panic of a task, if one panicked in this tick or before.
+    /// Fails if a task panicked in this tick or an earlier one.
     pub fn step(&self) -> Result<(), SimError> {
         let mut sim = self.0.sim.borrow_mut();
         let stepped = catch_unwind(AssertUnwindSafe(|| sim.step().map_err(|error| error.to_string())));
@@ -282,10 +282,10 @@ impl World {
         }
     }
 
-    /// Lets `duration` pass, rounded up to whole ticks.
+    /// Advances virtual time by `duration`, rounded up to whole ticks.
     ///
     /// # Errors
-    /// As [`Self::step`].
+    /// See [`Self::step`].
     pub fn run_for(&self, duration: Duration) -> Result<(), SimError> {
         let end = self.now().0 + duration.as_nanos() as u64;
         while self.now().0 < end {
@@ -294,10 +294,10 @@ impl World {
         Ok(())
     }
 
-    /// Lets time pass until `done`, at most for `limit`; whether it was done.
+    /// Advances virtual time until `done` returns `true`. Returns `false` if `limit` elapses first.
     ///
     /// # Errors
-    /// As [`Self::step`].
+    /// See [`Self::step`].
     pub fn run_until(&self, limit: Duration, mut done: impl FnMut() -> bool) -> Result<bool, SimError> {
         let end = self.now().0 + limit.as_nanos() as u64;
         while !done() {
@@ -309,7 +309,7 @@ impl World {
         Ok(true)
     }
 
-    /// Virtual time: within a process's turn that of its machine, between steps that of the world.
+    /// Returns the current virtual time: the time of the running poll or, between steps, the end of the last tick.
     pub fn now(&self) -> Nanos {
         Nanos(self.0.shared.now())
     }
@@ -327,32 +327,33 @@ impl World {
         self.0.shared.machines.borrow().iter().map(|machine| machine.name.clone()).collect()
     }
 
-    /// The machine of that name.
+    /// Looks up a machine by name.
     pub fn find(&self, name: &str) -> Option<MachineId> {
         self.0.shared.resolve(name)
     }
 
-    /// Powers a machine on if it is off, and boots its process at the next step; nothing if it runs.
+    /// Powers a machine on if necessary, and starts its process at the next step. Does nothing if the process is
+    /// running.
     pub fn start(&self, machine: MachineId) {
         self.machine(machine).start();
     }
 
-    /// Puts a newer program on a machine: its next process runs that one.
+    /// Installs the newer program on a machine. It takes effect when the process next starts.
     pub fn upgrade(&self, machine: MachineId) {
         self.machine(machine).upgraded.set(true);
     }
 
-    /// Ends a machine's process as signal 9 would. Its kernel closes its sockets; its disk loses nothing.
+    /// Kills a machine's process, like `SIGKILL`. The kernel closes its sockets, and no disk data is lost.
     pub fn kill(&self, machine: MachineId) {
         self.machine(machine).kill();
     }
 
-    /// Asks a machine's process to end, which may take its time.
+    /// Requests a graceful shutdown of a machine's process, without waiting for it.
     pub fn tell_to_stop(&self, machine: MachineId) {
         self.machine(machine).tell_to_stop();
     }
 
-    /// Takes a machine's power away: silence, and its disk loses what was not synced.
+    /// Powers a machine off. Peers are not notified, and the disk loses unsynced data.
     pub fn power_off(&self, machine: MachineId) {
         self.machine(machine).power_off();
     }
@@ -367,7 +368,7 @@ impl World {
         self.machine(machine).has_exited()
     }
 
-    /// Holds every poll of the process's tasks. Its kernel goes on.
+    /// Pauses a machine's process. Its kernel keeps running.
     pub fn pause(&self, machine: MachineId) {
         self.machine(machine).pause();
     }
@@ -376,13 +377,13 @@ impl World {
         self.machine(machine).resume();
     }
 
-    /// Lets every poll of the process's tasks occupy the machine's one processor for `cost`; zero ends it.
+    /// Makes each task poll occupy the machine's processor for `cost`. Zero restores normal speed.
     pub fn set_poll_cost(&self, machine: MachineId, cost: Duration) {
         self.machine(machine).slow_down(cost);
     }
 
-    /// How fast both clocks of a machine run from now on, with its timers. `ClockRate::Drift(0)` is right; what the
-    /// clocks have gained or lost stays.
+    /// Sets the rate of a machine's clocks and timers. `ClockRate::Drift(0)` restores the normal rate, but keeps the
+    /// accumulated offset.
     pub fn set_clock_rate(&self, machine: MachineId, rate: ClockRate) {
         let by = match rate {
             ClockRate::Frozen => u64::MAX,
@@ -391,18 +392,18 @@ impl World {
         self.machine(machine).change_clock(1, by, |clock, now| clock.set_rate(now, rate));
     }
 
-    /// Stops a machine's wall clock, or lets it go on from where it stands.
+    /// Freezes a machine's wall clock, or resumes it from its current value.
     pub fn freeze_wall_clock(&self, machine: MachineId, frozen: bool) {
         self.machine(machine).change_clock(2, frozen.into(), |clock, now| clock.freeze_wall(now, frozen));
     }
 
-    /// Moves a machine's wall clock by so many nanoseconds.
+    /// Moves a machine's wall clock by `by_nanos` nanoseconds.
     pub fn jump_wall_clock(&self, machine: MachineId, by_nanos: i64) {
         let by = by_nanos.cast_unsigned();
         self.machine(machine).change_clock(3, by, |clock, now| clock.jump_wall(now, by_nanos));
     }
 
-    /// Sets a machine's wall clock right.
+    /// Resets a machine's wall clock to true time.
     pub fn set_wall_clock_right(&self, machine: MachineId) {
         self.machine(machine).change_clock(4, 0, Clock::set_wall_right);
     }
@@ -411,12 +412,12 @@ impl World {
         self.machine(machine).counters()
     }
 
-    /// Bytes of messages that a machine's process holds in memory; none while there is no process.
+    /// Returns the bytes of messages that a machine's process holds in memory, or 0 if it is not running.
     pub fn held_bytes(&self, machine: MachineId) -> u64 {
         self.machine(machine).held_bytes()
     }
 
-    /// Drops all packets from one machine to another, also those under way.
+    /// Drops all packets from one machine to another, including those in flight.
     pub fn cut(&self, from: MachineId, to: MachineId) {
         self.0.shared.trace(Some(from), TraceKind::Cut, to.0.into(), 0);
         self.0.shared.wire.borrow_mut().cut(from, to);
@@ -427,38 +428,38 @@ impl World {
         self.0.shared.wire.borrow_mut().uncut(from, to);
     }
 
-    /// Tells the trace that a property of a link has changed.
+    /// Records the change of a link impairment in the trace.
     fn trace_link(&self, from: MachineId, to: MachineId, change: &str) {
         let hash = xxhash_rust::xxh3::xxh3_64(change.as_bytes());
         self.0.shared.trace(Some(from), TraceKind::LinkChanged, to.0.into(), hash);
     }
 
-    /// Probability of loss in one direction from now on.
+    /// Sets the packet loss probability for one direction of a link.
     pub fn set_loss(&self, from: MachineId, to: MachineId, probability: f64) {
         self.trace_link(from, to, &format!("loss {probability}"));
         self.0.shared.wire.borrow_mut().set_loss(from, to, probability);
     }
 
-    /// Probability of duplication in one direction from now on.
+    /// Sets the packet duplication probability for one direction of a link.
     pub fn set_duplicate(&self, from: MachineId, to: MachineId, probability: f64) {
         self.trace_link(from, to, &format!("duplicate {probability}"));
         self.0.shared.wire.borrow_mut().set_duplicate(from, to, probability);
     }
 
-    /// Latency of one direction from now on, on top of the basic one: a draw from the range for each segment, so that a
-    /// wide range also reorders. The empty range at zero takes it away.
+    /// Adds latency to one direction of a link. Each segment gets a random delay from `extra`, so a wide range also
+    /// reorders segments. An empty range at zero removes the added latency.
     pub fn set_extra_latency(&self, from: MachineId, to: MachineId, extra: Range<Duration>) {
         self.trace_link(from, to, &format!("latency {extra:?}"));
         self.0.shared.wire.borrow_mut().set_latency(from, to, extra);
     }
 
-    /// Holds a share of the segments of one direction back from now on, or none.
+    /// Sets or removes packet reordering for one direction of a link.
     pub fn set_reorder(&self, from: MachineId, to: MachineId, reorder: Option<Reorder>) {
         self.trace_link(from, to, &format!("reorder {reorder:?}"));
         self.0.shared.wire.borrow_mut().set_reorder(from, to, reorder);
     }
 
-    /// Puts a bottleneck into one direction, or takes it away.
+    /// Sets or removes the bandwidth limit for one direction of a link.
     pub fn set_bandwidth(&self, from: MachineId, to: MachineId, bandwidth: Option<Bandwidth>) {
         self.trace_link(from, to, &format!("bandwidth {bandwidth:?}"));
         self.0.shared.wire.borrow_mut().set_bandwidth(from, to, bandwidth);
@@ -468,13 +469,13 @@ impl World {
         self.0.shared.wire.borrow().counters(from, to)
     }
 
-    /// Packets that cuts have dropped so far; those lost by chance are counted apart, in [`Self::link`].
+    /// Returns the number of packets dropped by cuts. [`Self::link`] reports random loss separately.
     pub fn packets_dropped(&self, from: MachineId, to: MachineId) -> u64 {
         self.link(from, to).cut
     }
 
-    /// Breaks every established stream between two machines: `ConnectionReset` at both ends, without a packet. The
-    /// number of streams broken.
+    /// Fails every established stream between two machines with `ConnectionReset` at both ends, without sending
+    /// packets. Returns the number of streams.
     pub fn reset_streams(&self, a: MachineId, b: MachineId) -> usize {
         let at_a = self.machine(a).kernel.with(|stack| stack.break_streams(b));
         let at_b = self.machine(b).kernel.with(|stack| stack.break_streams(a));
@@ -483,27 +484,27 @@ impl World {
         broken
     }
 
-    /// The handle with which a machine's disk is broken.
+    /// Returns the handle for injecting faults into a machine's disk.
     pub fn disk(&self, machine: MachineId) -> SimDiskControl {
         SimDiskControl::new(Rc::clone(&self.machine(machine).disk))
     }
 
-    /// What survives a power loss of the machine.
+    /// Sets how a power loss treats the machine's unsynced data.
     pub fn set_power_loss_policy(&self, machine: MachineId, policy: PowerLoss) {
         self.machine(machine).disk.set_policy(policy);
     }
 
-    /// Plants a bug in all processes, or none.
+    /// Enables a planted bug in all processes. `None` disables it.
     pub fn set_sabotage(&self, sabotage: Option<Sabotage>) {
         self.0.shared.sabotage.set(sabotage);
     }
 
-    /// How often the broker's chaos points take their turns from now on: a factor to their likelihoods; 0 is never.
+    /// Sets the multiplier for the probability of each chaos point. 0 disables chaos points.
     pub fn set_chaos(&self, rate: f64) {
         self.0.shared.chaos.set_rate(rate);
     }
 
-    /// What the chaos points have done so far, all of them in their order.
+    /// Returns how often each chaos point was reached and fired, in declaration order.
     pub fn chaos(&self) -> Vec<(Chaos, ChaosCount)> {
         self.0.shared.chaos.counts()
     }
@@ -513,7 +514,7 @@ impl World {
         self.0.shared.trace(machine, TraceKind::Client, a, b);
     }
 
-    /// The hash over all events so far, and their number.
+    /// Returns the trace hash and the number of events so far.
     pub fn trace_hash(&self) -> (u64, u64) {
         self.0.shared.trace.hash()
     }
@@ -523,12 +524,12 @@ impl World {
         self.0.shared.trace.take()
     }
 
-    /// Keeps no event of the trace any more, only its hash.
+    /// Discards the recorded trace events, and keeps only the hash from now on.
     pub fn forget_trace(&self) {
         self.0.shared.trace.only_hash();
     }
 
-    /// Takes the packets that have departed so far, in the order of happening; empty unless [`WorldConfig::capture`].
+    /// Takes the captured packets in send order. The result is empty unless [`WorldConfig::capture`] is set.
     pub fn take_packets(&self) -> Vec<Packet> {
         self.0.shared.wire.borrow_mut().take_captured()
     }

@@ -1,9 +1,9 @@
-//! How the process ends when no run decides it; runs have [`ferret_reports::Verdict::exit_code`].
+//! Exit codes that do not come from a run's verdict. For verdicts, see [`ferret_reports::Verdict::exit_code`].
 
 pub const PASS: u8 = 0;
-/// A bug of Ferret.
+/// A bug in Ferret.
 pub const INTERNAL: u8 = 1;
-/// Also a place that cannot be written to: it is full, read-only, or another call writes there.
+/// Invalid arguments, or an output location that is full, read-only or locked by another Ferret process.
 pub const USAGE: u8 = 2;
 pub const INVALID_SCENARIO: u8 = 3;
 pub const NOTHING_SELECTED: u8 = 4;

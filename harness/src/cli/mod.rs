@@ -1,7 +1,7 @@
-//! The command line: one file per verb, and what they share on the way to the terminal and the disk.
+//! The command-line interface: the subcommands, and their shared code for running scenarios, printing and file access.
 //!
-//! Standard output carries results, standard error carries progress and mistakes. The command line is the only part
-//! of Ferret that looks at the wall clock, and nothing it finds there reaches a simulation.
+//! Results go to standard output; progress and errors go to standard error. The command line reads the wall clock, but
+//! never passes wall-clock time into a simulation.
 
 mod commands;
 pub mod exit;
@@ -32,36 +32,36 @@ pub use terminal::{
 };
 use terminal::{refusal, streams::MessageFormat};
 
-/// What the command line may change of a scenario, by its former name.
+/// The old name of `RunOptions`, kept for compatibility.
 pub use crate::run::RunOptions as Request;
 
 const ABOUT: &str =
-    "Runs a whole Warren cluster in a deterministic simulation, breaks it on a script, and proves what survived.";
+    "Runs a whole Warren cluster in a deterministic simulation, injects scripted faults, and checks its guarantees.";
 
 const EXAMPLES: &str = "\
 Examples:
   ferret demo                                a bug found, shrunk and explained, in half a minute
-  ferret new orders                          a scenario to begin with, in orders.toml
+  ferret new orders                          create a scenario in orders.toml
   ferret run orders.toml                     one scenario, with the seeds that it names
-  ferret run builtin:smoke                   scenarios that the program brings along
+  ferret run builtin:smoke                   built-in scenarios
   ferret run scenarios/smoke                 all scenarios of a folder
   ferret run my.toml --seed 7                one scenario, one seed: the same run every time
   ferret run my.toml --seeds 1..100          a hundred seeds, 1 to 100
-  ferret shrink my.toml --seed 7             the least that still fails the same way
-  ferret replay my-7.repro.toml              see it fail again, or that it is fixed
+  ferret shrink my.toml --seed 7             reduce a failure to a minimal scenario
+  ferret replay my-7.repro.toml              reproduce a failure, or verify a fix
   ferret explain target/ferret/latest        what happened to a message, and why
-  ferret diff RUN RUN                        where two runs diverge, and how figures moved
+  ferret diff RUN RUN                        where two runs diverge, and how metrics differ
   ferret export RUN --format pcap            the packets, for Wireshark
   ferret serve                               all runs so far, in a browser
-  ferret gate                                what a policy asks for, one verdict
-  ferret live builtin:live                   the same on real processes
-  ferret load --compare rabbitmq             how fast a broker is, beside another
+  ferret gate                                run a policy's checks and give one verdict
+  ferret live builtin:live                   run scenarios on real processes
+  ferret load --compare rabbitmq             compare the speed of two brokers
   ferret hunt                                plant bugs, and see that each is caught
-  ferret check scenarios                     only look for mistakes in the files
-  ferret faults                              what a timeline can break, with examples
+  ferret check scenarios                     validate files without running them
+  ferret faults                              list the available faults, with examples
   ferret schema > scenario.schema.json       completion and checks in your editor
-  ferret bench                               how fast all this is on your machine
-  ferret completions bash                    what your shell needs to complete all this
+  ferret bench                               measure the simulator's speed
+  ferret completions bash                    shell completions
   ferret man DIR                             manual pages
   ferret judge history.edn                   is a recorded history linearizable?
 
@@ -111,7 +111,7 @@ enum Verb {
 
 /// Runs the command line `args` (the program's name first) and returns the exit code.
 ///
-/// `interrupt` tells when the user wants to stop; `simulate` is what runs scenarios.
+/// `interrupt` signals that the user wants to stop. `simulate` runs the scenarios.
 pub fn main<S: Simulate>(
     args: impl IntoIterator<Item = OsString>,
     simulate: &S,
@@ -120,9 +120,9 @@ pub fn main<S: Simulate>(
 ) -> u8 {
     let cli = match Cli::try_parse_from(args) {
         Ok(cli) => cli,
-        // With the build, which takes a moment to find out: not on every call.
+        // Handle `--version` here, so that the slow build id is computed only when needed.
         Err(error) if error.kind() == ErrorKind::DisplayVersion => {
-            // Nothing is left to tell it to if the stream is closed.
+            // Ignore errors: if the stream is closed, they cannot be reported.
             let _ = writeln!(streams.out, "{}", build_id::version());
             return exit::PASS;
         }
@@ -132,13 +132,13 @@ pub fn main<S: Simulate>(
             let text = if style.colour { error.render().ansi().to_string() } else { error.render().to_string() };
             // An error quotes the argument, which can be a URL.
             let text = if error.use_stderr() { crate::live::mask_urls_in(&text) } else { text };
-            // Nothing is left to tell it to if the stream is closed.
+            // Ignore errors: if the stream is closed, they cannot be reported.
             let _ = write!(target, "{text}");
             return u8::try_from(error.exit_code()).unwrap_or(exit::USAGE);
         }
     };
-    // Whatever is read may come from somebody else. What is for people gives no orders to their terminals, not even by
-    // way of a pipe or a CI's log; what is for programs stays as it is.
+    // Input files are untrusted. Escape control characters in human-readable output, even if it goes to a pipe or a CI
+    // log. Machine-readable output is left unchanged.
     let Streams { out, err, out_style, err_style, progress } = streams;
     let (out_style, err_style, progress) = (*out_style, *err_style, *progress);
     let printable =
@@ -197,20 +197,20 @@ pub fn main<S: Simulate>(
     result.unwrap_or_else(|error| {
         let remedy = writing::remedy(&error);
         let next = remedy.map(|remedy| format!("; {remedy}")).unwrap_or_default();
-        // Nothing is left to tell it to if the stream is closed.
+        // Ignore errors: if the stream is closed, they cannot be reported.
         let _ = refusal::refuse(&format!("{error}{next}"), exit::INTERNAL, format, streams);
         if remedy.is_some() { exit::USAGE } else { exit::INTERNAL }
     })
 }
 
-/// What the program does: [`main`], with the simulation. It is compiled with the library, so that the program itself is
-/// quick to link when one of its own scenarios has changed.
+/// Runs [`main`] with the real simulator. This instantiates the generic code in the library, so the binary rebuilds
+/// quickly when a built-in scenario changes.
 pub fn program(args: Vec<OsString>, interrupt: &Interrupt, streams: &mut Streams<'_>) -> u8 {
     main(args, &Simulation, interrupt, streams)
 }
 
-/// The whole program, with the command line and the streams of its process. `scenarios` are those that it brings along:
-/// path and text.
+/// Runs Ferret with the process's arguments and standard streams. `scenarios` holds the path and text of each built-in
+/// scenario.
 pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
     let interrupt = match Interrupt::listen() {
         Ok(interrupt) => interrupt,
@@ -232,12 +232,12 @@ pub fn run_program(scenarios: Vec<(&'static str, &'static str)>) -> ExitCode {
     program(std::env::args_os().collect(), &interrupt, &mut streams).into()
 }
 
-/// Every verb, in the order of `ferret --help`.
+/// Returns the names of the subcommands, in the order of `ferret --help`.
 pub fn verbs() -> Vec<String> {
     Cli::command().get_subcommands().filter(|verb| !verb.is_hide_set()).map(|verb| verb.get_name().to_owned()).collect()
 }
 
-/// The help text of `ferret VERB --help`, or of `ferret --help`, for tests and documentation.
+/// Returns the text of `ferret VERB --help`, or of `ferret --help` for `None`. Used by tests and documentation.
 pub fn help(verb: Option<&str>) -> String {
     let mut command = Cli::command().term_width(100);
     command.build();

@@ -1,4 +1,4 @@
-//! Warren's chaos points in whole runs: repeatable, counted, each of them reached, and no promise broken.
+//! Tests that Warren's chaos points are deterministic, are counted, all fire, and violate no invariant.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -46,7 +46,7 @@ fn every_point_takes_its_turn_in_the_hunts_weather_and_no_promise_is_broken() {
     let mut scenarios: Vec<Scenario> = hunt_scenarios();
     scenarios.retain(|scenario| scenario.run.chaos > 0.0);
     scenarios.sort_by(|a, b| b.run.chaos.total_cmp(&a.run.chaos));
-    // The wildest first: most often one run is enough.
+    // Scenarios with the highest chaos level run first, so one run is usually enough.
     for (seed, scenario) in (1..=3).flat_map(|seed| scenarios.iter().map(move |scenario| (seed, scenario))) {
         let record = play::run(scenario, seed).record;
         assert_eq!(record.verdict, Verdict::Pass, "{} seed {seed}: {:?}", scenario.name, record.reasons);

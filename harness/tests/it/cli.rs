@@ -1,4 +1,4 @@
-//! The command line, with a script in the place of the simulation.
+//! Command-line tests, with a fake in place of the simulator.
 
 mod tree;
 
@@ -32,31 +32,31 @@ queues = [{ name = "orders" }]
 publishers = [{ name = "pub", queue = "orders", rate = 100 }]
 "#;
 
-/// A simulation whose runs all end alike, but for what the test says.
+/// A fake simulator. Every run passes unless a field says otherwise.
 pub struct Script {
-    /// Seeds that end with this verdict instead of a pass.
+    /// One seed and the verdict that it gets instead of a pass.
     pub bad: Option<(u64, Verdict)>,
-    /// They do so only with a planted bug.
+    /// Apply `bad` only when a bug is planted.
     pub planted: bool,
     /// The second run of a seed differs from the first at the third event.
     pub wavers: bool,
     pub second: AtomicBool,
-    /// What is required and never happens.
+    /// Report a required `sometimes` condition that never occurs.
     pub never: bool,
-    /// Ctrl-C comes while the first run is under way.
+    /// Simulate Ctrl-C during the first run.
     pub interrupted: Option<Interrupt>,
     pub panics: bool,
-    /// What is violated is that no broker panics.
+    /// Report the violation as a broker panic.
     pub falls: bool,
-    /// Every latency is so many times longer.
+    /// Multiply confirm latencies and downtime by `1 + slower`.
     pub slower: u64,
-    /// The seeds that are slow by chance.
+    /// Seeds with higher latency, to simulate noise.
     pub slow_seeds: RangeInclusive<u64>,
-    /// At the second seed, a file takes the place of this folder.
+    /// Create a file at this path during seed 2, so that a directory cannot be created there.
     pub spoils: Option<PathBuf>,
-    /// The seeds that were run, as they were begun.
+    /// The seeds that were run, in start order.
     pub ran: std::sync::Mutex<Vec<u64>>,
-    /// Lets the scenario's swarm draw, as the simulation does.
+    /// Generate the scenario's swarm steps, as the real simulator does.
     pub draws: bool,
 }
 
@@ -92,7 +92,7 @@ impl Simulate for Script {
         _: &Progress,
     ) -> Simulated<String> {
         assert!(!self.panics, "the script panics");
-        self.ran.lock().expect("no run panics with it").push(seed);
+        self.ran.lock().expect("the mutex is not poisoned").push(seed);
         let mut record = passed(scenario, seed);
         if let Some(folder) = self.spoils.as_ref().filter(|_| seed == 2) {
             fs::write(folder, "").expect("nothing is there yet");
@@ -127,7 +127,7 @@ impl Simulate for Script {
         }
         if let Some(interrupt) = &self.interrupted {
             interrupt.ask();
-            assert!(stop.load(Ordering::SeqCst), "the run is told to stop");
+            assert!(stop.load(Ordering::SeqCst), "the stop flag is set");
             record.verdict = Verdict::Incomplete;
         }
         let mut trace = Vec::new();
@@ -226,17 +226,18 @@ fn violate(record: &mut RunRecord) {
     ];
 }
 
-/// What a call of the command line did.
+/// The exit code and output of one command-line invocation.
 pub struct Call {
     pub code: u8,
     pub out: String,
     pub err: String,
     out_folder: std::path::PathBuf,
-    /// Removed when the call is looked at.
+    /// Keeps the temporary directory until this value is dropped.
     _folder: TempDir,
 }
 
-/// `ferret VERB FOLDER …` on a folder with the given files; `run` leaves its results in a folder beside.
+/// Runs `ferret VERB FOLDER …` on a temporary directory that contains `files`. `run` writes its results to a sibling
+/// directory.
 pub fn ferret(verb: &str, files: &[(&str, &str)], options: &[&str], script: &Script) -> Call {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let scenarios = folder.path().join("scenarios");
@@ -299,7 +300,7 @@ fn json_is_one_object_per_run_and_nothing_else() {
     let objects: Vec<serde_json::Value> =
         call.out.lines().map(|line| serde_json::from_str(line).expect("each line is an object")).collect();
     assert_eq!(objects.len(), 2);
-    insta::assert_snapshot!(serde_json::to_string_pretty(&objects[0]).expect("it was one before"));
+    insta::assert_snapshot!(serde_json::to_string_pretty(&objects[0]).expect("JSON serializes"));
 }
 
 #[test]
@@ -451,7 +452,7 @@ fn wrong_usage_says_what_is_right() {
     for (options, says) in [
         (["--sabotage", "confirm-before-sink"], "confirm-before-sync"),
         (["--seeds", "9..1"], "write 1..9"),
-        (["--seeds", "1..100001"], "100,001 runs are asked for, and a call plans 100,000 at most"),
+        (["--seeds", "1..100001"], "100,001 runs were requested, but the limit is 100,000"),
         (["--client", "pika"], "possible values: native, lapin"),
         (["--save-failures", "--swarm"], "'--save-failures' cannot be used with '--swarm'"),
     ] {
@@ -495,7 +496,7 @@ fn a_file_that_is_no_scenario_is_told_so_and_not_line_by_line() {
     }
     let call = ferret("check", &[("a.toml", "{\"version\": 1}")], &[], &Script::default());
     assert!(call.err.contains("1 mistake; this does not look like a scenario at all"), "{}", call.err);
-    // A scenario with as many mistakes is one.
+    // A real scenario with many errors is still recognized as a scenario.
     let bad = named("a") + &"[[consumers]]\nnane = 1\n".repeat(9);
     let call = ferret("check", &[("a.toml", &bad)], &[], &Script::default());
     assert!(call.err.contains("more are not shown") && !call.err.contains("at all"), "{}", call.err);

@@ -1,4 +1,5 @@
-//! Seeds that draw queues, clients and sequences of faults: always valid, full of combinations, and legal.
+//! Tests that the queues, clients and fault sequences generated with `combinations` are valid, varied and within the
+//! fault model.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ fn drawn(scenario: &Scenario, seeds: u64) -> impl Iterator<Item = Scenario> {
     (1..=seeds).map(|seed| scenario.clone().drawn_by_swarm(seed))
 }
 
-/// A small scenario of somebody's own, with these keys beside `combinations`.
+/// Returns a small scenario whose `[swarm]` table has `combinations = true` and `keys`.
 fn own(keys: &str) -> String {
     with_swarm(&format!("combinations = true\n{keys}"), "").replace("duration = \"4s\"", "duration = \"12s\"")
 }
@@ -38,7 +39,7 @@ fn every_scenario_of_the_tree_that_is_long_enough_can_draw_combinations() {
             Err(problems) => assert!(format!("{problems:?}").contains("too short for combinations"), "{problems:?}"),
         }
     }
-    // Its large messages would begin before the load does.
+    // Seed 941 is an edge case: its large messages would start before the load does.
     assert!(of_the_hunt().drawn_by_swarm(941).run.disk.size < 1 << 30);
     for nodes in [1, 2, 7] {
         let text = own("").replace("nodes = 3", &format!("nodes = {nodes}"));
@@ -135,7 +136,7 @@ consumers = [
         })
     };
     let channels = |wanted| settles().filter(|it| it.2 == wanted).map(|it| it.0).collect::<BTreeSet<_>>();
-    assert_eq!(channels(Settle::Nack { requeue: true, multiple: true }).len(), 2, "b and c give all back");
+    assert_eq!(channels(Settle::Nack { requeue: true, multiple: true }).len(), 2, "b and c requeue everything");
     let nacking = channels(Settle::Nack { requeue: false, multiple: false });
     assert!(!settles().filter(|it| nacking.contains(&it.0)).is_sorted_by_key(|it| it.1), "a settles out of order");
     assert!(events().any(|kind| matches!(kind, EventKind::SettleCommitted { .. })));

@@ -1,4 +1,4 @@
-//! `ferret demo`, the program itself, in a folder that is no clone.
+//! Tests that run the `ferret demo` binary outside a source checkout.
 
 use std::{
     io::{BufRead, BufReader},
@@ -24,7 +24,7 @@ fn folder() -> TempDir {
 #[test]
 fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
     let folder = folder();
-    // A debug build is slow; how much is shrunk must not depend on it.
+    // Use a large budget, so that a slow debug build shrinks to the same result.
     let done = demo(&folder, &["--out", "demo", "--jobs", "2", "--budget", "900"]).output().expect("it runs");
     let told = String::from_utf8(done.stdout).expect("text");
     assert_eq!(done.status.code(), Some(0), "{told}\n{}", String::from_utf8_lossy(&done.stderr));
@@ -33,7 +33,7 @@ fn a_planted_bug_is_found_shrunk_explained_and_gone_without_it() {
     let quoted = readme.split("```text\n").nth(1).and_then(|rest| rest.split("```").next()).expect("what it prints");
     let told = without_wall_time(&told);
     for line in without_wall_time(quoted).lines() {
-        // Commands stand there without their folders.
+        // The README omits directories from commands, so those lines are not compared.
         let left_out = line.starts_with("$ ") || line.trim() == "…";
         assert!(left_out || told.contains(line), "README quotes {line:?}, which is not printed");
     }
@@ -56,7 +56,7 @@ fn ctrl_c_ends_the_demo_and_says_what_there_is() {
         told += &(line + "\n");
     }
     assert_eq!(child.wait().expect("it ends").code(), Some(i32::from(exit::INCOMPLETE)), "{told}");
-    assert!(told.ends_with("stopped; what there is so far is in demo\n"), "{told}");
+    assert!(told.ends_with("stopped; partial results are in demo\n"), "{told}");
     assert!(!told.contains("3. Explain."), "{told}");
 }
 
@@ -67,10 +67,10 @@ fn a_folder_in_use_is_left_alone() {
     let done = demo(&folder, &["--out", "mine"]).output().expect("it runs");
     assert_eq!(done.status.code(), Some(i32::from(exit::USAGE)));
     let told = String::from_utf8_lossy(&done.stderr).into_owned();
-    assert_eq!(told, "ferret: there is something in mine already; name a new folder, or leave out --out\n");
+    assert_eq!(told, "ferret: mine is not empty; name a new folder, or omit --out\n");
 }
 
-/// `told` without what differs between two machines, and between two builds of the same code.
+/// Masks the parts of the output that vary between machines or builds: timings, paths and hashes.
 fn without_wall_time(told: &str) -> String {
     let mut lines = Vec::new();
     for line in told.lines() {

@@ -1,4 +1,4 @@
-//! Same seed, same run: clocks, chance and trace.
+//! Tests that the same seed gives the same clocks, randomness and trace.
 
 use std::{
     collections::hash_map::RandomState,
@@ -15,8 +15,8 @@ use warren::platform::{Disk, File, Listener, OpenMode, Platform};
 
 use crate::{machine, millis, seconds, world};
 
-/// What a program can learn from the C library about chance and time.
-#[expect(clippy::disallowed_methods, reason = "the point is what these answer inside a simulation")]
+/// Reads randomness, the wall clock and the monotonic clock through the C library.
+#[expect(clippy::disallowed_methods, reason = "the test checks that the simulation intercepts these calls")]
 fn ask_the_kernel() -> (u64, SystemTime, Instant) {
     (RandomState::new().hash_one(1), SystemTime::now(), Instant::now())
 }
@@ -27,10 +27,10 @@ fn chance_and_clocks_are_the_same_in_two_isolated_runs_and_not_the_real_ones() {
     let second = run_isolated(7, ask_the_kernel).unwrap();
     assert_eq!(first, second);
     assert_eq!(first.1, SystemTime::UNIX_EPOCH + entropy::EPOCH);
-    assert_ne!(run_isolated(8, ask_the_kernel).unwrap().0, first.0, "another seed, another chance");
+    assert_ne!(run_isolated(8, ask_the_kernel).unwrap().0, first.0, "another seed gives other random numbers");
     let real = ask_the_kernel();
     assert_ne!((real.0, real.1), (first.0, first.1));
-    assert!(ask_the_kernel().2 >= real.2, "outside, real time goes on");
+    assert!(ask_the_kernel().2 >= real.2, "real time advances outside the simulation");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn a_panic_in_an_isolated_run_is_an_error_with_its_message() {
     assert_eq!(result.unwrap_err().to_string(), "the simulation panicked in task `simulation`: no such luck");
 }
 
-/// Echoes, and writes what it echoes to disk.
+/// Runs an echo server that also writes the data to disk and fsyncs it.
 async fn echo(platform: SimPlatform) {
     let mut listener = platform.listen("server:1").await.unwrap();
     loop {
@@ -90,8 +90,8 @@ async fn echo(platform: SimPlatform) {
     }
 }
 
-/// Talks to the echo for ever, and dials again whenever that fails. A select and a hash map bring in chance that is
-/// not ours.
+/// Runs an echo client forever, reconnecting after each failure. `select!` and `RandomState` add randomness that does
+/// not come from the platform API.
 async fn chat(platform: SimPlatform) {
     loop {
         platform.sleep(millis(20)).await;
@@ -115,7 +115,7 @@ async fn chat(platform: SimPlatform) {
     }
 }
 
-/// A busy exchange under everything that can go wrong: its trace hash and event count, and the events.
+/// Runs the echo workload under many kinds of fault. Returns `((trace hash, event count), events)`.
 fn busy(seed: u64, trace: TraceMode) -> ((u64, u64), Vec<TraceEvent>) {
     let run = move || {
         let latency = millis(1)..millis(12);
@@ -199,5 +199,5 @@ fn a_world_that_is_dropped_takes_everything_along() {
     world.disk(server).set_fault(ferret::sim::DiskFault::StallSync);
     world.run_for(seconds(1)).unwrap();
     drop(world);
-    assert_eq!(std::rc::Rc::strong_count(&seen), 1, "a sweep of many seeds must not grow");
+    assert_eq!(std::rc::Rc::strong_count(&seen), 1, "a sweep of many seeds must not leak memory");
 }

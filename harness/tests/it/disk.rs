@@ -1,4 +1,4 @@
-//! What a simulated disk keeps, loses and delays.
+//! Tests for the simulated disk: durability, data loss, corruption and latency.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -11,7 +11,7 @@ use warren::platform::{Disk, File, OpenMode, Platform};
 
 use crate::{Seen, machine, millis, run, seconds, world};
 
-/// Every life of the process first reports the files it finds, then runs `act`.
+/// Creates a world with one machine. On each start, its process records the files on disk and then runs `act`.
 fn disk_user<F: Future<Output = ()> + 'static>(
     config: WorldConfig,
     act: impl Fn(SimPlatform) -> F + Copy + 'static,
@@ -39,7 +39,8 @@ fn files<const N: usize>(expected: [(&str, &[u8]); N]) -> BTreeMap<String, Vec<u
     expected.into_iter().map(|(name, bytes)| (name.to_owned(), bytes.to_vec())).collect()
 }
 
-/// Creates `log` with a synced "kept", then appends an unsynced "lost"; also an unsynced name.
+/// Writes and fsyncs "kept" to `log`, then appends "lost" without an fsync. Also creates `new` without syncing the
+/// directory.
 async fn write_some(platform: SimPlatform) {
     let disk = platform.disk();
     let file = disk.open("log", OpenMode::CreateIfMissing).await.unwrap();
@@ -112,7 +113,7 @@ fn a_torn_power_loss_keeps_the_first_few_changes_of_names() {
     assert_eq!(outcomes.into_iter().collect::<Vec<_>>(), ["", "1", "2", "2 3"]);
 }
 
-/// Appends and syncs for ever, telling when each sync has ended and how.
+/// Starts a process that appends and fsyncs forever, recording the completion time and errno of each fsync.
 fn syncer() -> (World, MachineId, Seen<(Duration, Option<i32>)>) {
     let world = world(WorldConfig::default());
     let synced = Seen::new();
@@ -140,7 +141,7 @@ fn a_stalled_sync_waits_until_the_stall_ends() {
     let before = synced.len();
     world.disk(a).set_fault(DiskFault::StallSync);
     run(&world, seconds(4));
-    assert!(synced.len() <= before, "nothing reaches the platter");
+    assert!(synced.len() <= before, "no fsync completes");
     assert_eq!(world.disk(a).counters().syncs_held, 1);
     world.disk(a).set_fault(DiskFault::None);
     run(&world, millis(10));
@@ -211,7 +212,7 @@ fn a_failed_sync_drops_its_pages_so_that_the_next_sync_succeeds_without_them() {
     world.start(a);
     run(&world, millis(1));
     let log = found.last().unwrap()["log"].clone();
-    assert_eq!(log[..SECTOR_BYTES], [0; SECTOR_BYTES], "never reached the platter");
+    assert_eq!(log[..SECTOR_BYTES], [0; SECTOR_BYTES], "the sector never became durable");
     assert_eq!(log[SECTOR_BYTES..], [2; SECTOR_BYTES]);
 }
 
@@ -236,7 +237,7 @@ enum Step {
     },
     SetLen(u64),
     BeginSync,
-    /// Ends one of the syncs that are under way.
+    /// Completes one of the fsyncs in progress.
     EndSync(prop::sample::Index),
 }
 
@@ -252,7 +253,7 @@ fn step() -> impl Strategy<Value = Step> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
-    /// After a power loss, each sector of the file is as it was durable, or as it was last seen; nothing in between.
+    /// After a power loss, each sector holds either its durable contents or its latest contents, never a mixture.
     #[test]
     fn a_torn_write_keeps_or_loses_whole_sectors(
         steps in prop::collection::vec(step(), 1..30),
@@ -305,13 +306,13 @@ proptest! {
             let (old, new) = (padded(&durable, start), padded(&seen, start));
             prop_assert!(*sector == old[..len] || *sector == new[..len], "sector at {}", start);
         }
-        // And it is durable now.
+        // The surviving data is durable: a second power loss changes nothing.
         contents.lose_power(|| false);
         prop_assert_eq!(contents.read(0, usize::MAX), after);
     }
 }
 
-/// Writes a log of `count` sectors, each full of its number, and syncs it with its name.
+/// Writes a log of `count` sectors, each filled with its index, and fsyncs the file and the directory.
 async fn write_log(platform: &SimPlatform, count: u8) -> ferret::sim::SimFile {
     let file = platform.disk().open("log", OpenMode::CreateIfMissing).await.unwrap();
     for number in 0..count {
@@ -386,7 +387,7 @@ fn a_misdirected_write_leaves_its_own_place_stale_and_another_ones_content_gone(
     let log = found.last().unwrap()["log"].clone();
     let sectors: Vec<u8> = log.chunks_exact(SECTOR_BYTES).map(|sector| sector[0]).collect();
     assert!(log.chunks_exact(SECTOR_BYTES).all(|sector| sector.iter().all(|byte| *byte == sector[0])));
-    assert_eq!(sectors[2], 2, "its own place keeps what was there: {sectors:?}");
+    assert_eq!(sectors[2], 2, "the intended sector is unchanged: {sectors:?}");
     assert_eq!(sectors.iter().filter(|byte| **byte == 99).count(), 1, "{sectors:?}");
     assert_eq!(sectors[6], 77, "the second sync went where it should");
     let counters = world.disk(a).counters();

@@ -1,4 +1,4 @@
-//! From a scenario's text to the verdict: what a run concludes, and that it concludes the same again.
+//! End-to-end tests from scenario text to verdict, including reproducibility.
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
@@ -32,7 +32,7 @@ fn one_seed_gives_one_run_and_another_seed_another() {
     assert_ne!(once.record.trace_hash, other.record.trace_hash);
 }
 
-/// A known-bad scenario of the tree: its bug is found, and nothing is found without the bug.
+/// Asserts that the known-bad scenario `name` detects its planted bug, and reports no violation without the bug.
 fn finds_its_bug(name: &str) {
     let path = format!("{}/../scenarios/known-bad/{name}.toml", env!("CARGO_MANIFEST_DIR"));
     let text = std::fs::read_to_string(&path).expect("the scenario is in the tree");
@@ -51,7 +51,7 @@ fn finds_its_bug(name: &str) {
     let violated: Vec<&InvariantResult> =
         good.record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated).collect();
     assert!(violated.is_empty(), "{violated:?}");
-    assert_eq!(good.record.verdict, Verdict::Vacuous, "the expected violation is missing, and said to be");
+    assert_eq!(good.record.verdict, Verdict::Vacuous, "the expected violation is reported as missing");
     assert!(good.record.reasons.iter().all(|reason| reason.ends_with("should have been violated, and was not")));
 }
 
@@ -103,7 +103,7 @@ fn a_drain_that_cannot_finish_leaves_the_run_undecided() {
     assert!(liveness.explanation.as_deref().is_some_and(|reason| reason.contains("drain")), "{liveness:?}");
 }
 
-/// A clock that was ahead makes whatever came meanwhile late by as much.
+/// Delayed messages published while the clock was ahead are late by the size of the jump.
 #[test]
 fn a_drain_goes_on_while_late_messages_come() {
     let play = Play {
@@ -159,7 +159,8 @@ fn times_in_the_history_are_finer_than_the_tick() {
     };
     let output = play.run();
     assert!(output.history.events.is_sorted_by_key(|event| event.at));
-    // Each publisher has a timer of 8 ms; whoever runs later in a tick must not be told by the clock of the earlier.
+    // Each publisher has an 8 ms timer. Events must be timestamped by their own machine's clock, not by that of a
+    // machine that ran earlier in the tick.
     for publisher in 0..2 {
         let mut at = Vec::new();
         for event in &output.history.events {

@@ -1,4 +1,4 @@
-//! Runs in the formats of other tools.
+//! Tests for `ferret export`, which converts runs to the formats of other tools.
 
 mod history;
 mod metrics;
@@ -15,7 +15,7 @@ use ferret::cli::{self, Interrupt, Simulation, Streams, Style, exit};
 use ferret_reports::RunRecord;
 use tempfile::TempDir;
 
-/// Two seconds of load, in a network that loses and doubles, with a partition and a kill.
+/// A two-second scenario with packet loss, packet duplication, a partition and a kill.
 const ROUGH: &str = r#"
 version = 1
 name = "rough"
@@ -43,7 +43,7 @@ steps = [
 ]
 "#;
 
-/// The exit code, what was printed on standard output, and on standard error.
+/// Runs `ferret ARGS` in-process and returns the exit code, stdout and stderr.
 fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let code = {
@@ -55,13 +55,13 @@ fn ferret(args: &[&str]) -> (u8, Vec<u8>, String) {
     (code, out, String::from_utf8_lossy(&err).into_owned())
 }
 
-/// A folder with a scenario and its run.
+/// A temporary directory with a scenario and the results of running it.
 struct Exported {
     folder: TempDir,
 }
 
 impl Exported {
-    /// `options`: further ones of `ferret run`.
+    /// Runs `scenario`, passing `options` to `ferret run`.
     fn run(scenario: &str, options: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder for the test");
         fs::write(folder.path().join("scenario.toml"), scenario).expect("a scenario is written");
@@ -80,12 +80,12 @@ impl Exported {
         self.path("run/rough/seed-1/run.json")
     }
 
-    /// What the run with seed 1 left.
+    /// Reads the run record of seed 1.
     fn read(&self) -> RunRecord {
         serde_json::from_slice(&fs::read(self.record()).expect("a record")).expect("a record is JSON")
     }
 
-    /// What `ferret export` writes of the run.
+    /// Exports the run in `format` and returns the file's contents.
     fn export(&self, format: &str, options: &[&str]) -> Vec<u8> {
         let (run, out) = (self.path("run"), self.path("out"));
         let args = [&["export", text(&run), "--format", format, "--out", text(&out)], options].concat();

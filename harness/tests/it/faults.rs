@@ -1,4 +1,4 @@
-//! What each action of a timeline does, as recorded and as felt; and that what did nothing says so.
+//! Tests the recorded and the observable effect of each timeline action, and that a fault without effect is reported.
 
 use ferret::history::EventKind;
 use ferret_reports::{FaultRecord, Verdict};
@@ -9,7 +9,7 @@ fn assert_bit(fault: &FaultRecord, effect: &str) {
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
 }
 
-/// The nodes other than `node`, as a list.
+/// Returns the nodes other than `node`, separated by commas.
 fn others(node: &str) -> String {
     ["n1", "n2", "n3"].into_iter().filter(|other| *other != node).collect::<Vec<_>>().join(", ")
 }
@@ -184,7 +184,7 @@ fn a_fault_under_way_when_the_load_stops_is_healed_then_and_recorded() {
     assert!(output.record.faults[0].description.ends_with(" (follower of orders) for 1min"));
 }
 
-/// Each of the last eight steps can do nothing when it comes.
+/// A timeline in which every step but the first has no effect.
 const WITHOUT_EFFECT: &str = r#"
     { at = "1s", kill = { node = "n3" }, for = "3s" },
     { at = "500ms", heal = "all", MISS },
@@ -208,14 +208,14 @@ fn a_fault_that_did_nothing_fails_the_run_by_name() {
         told,
         [
             (true, "ended 1 process"),
-            (false, "nothing: no fault was under way and no node was down"),
+            (false, "nothing: no fault was active and no node was down"),
             (false, "n1 was running already"),
             (false, "n3 was down already"),
             (false, "n3 was down"),
-            (false, "nothing: no disk operation came meanwhile"),
+            (false, "nothing: no disk operation ran during the fault"),
             (false, "nothing: no connection was established"),
-            (false, "nothing: no packet came that way"),
-            (false, "nothing: no packet came that way"),
+            (false, "nothing: no packet was sent on the affected links"),
+            (false, "nothing: no packet was sent on the affected links"),
         ]
     );
     assert_eq!(downs(&output, "n3"), [(began(&faults[0]), ended(&faults[0]), "killed")], "the other kill is void");
@@ -246,7 +246,10 @@ fn of_two_stalls_that_end_together_the_second_has_held_nothing() {
     .run();
     let [first, second] = &output.record.faults[..] else { panic!("two steps") };
     assert_bit(first, "held ");
-    assert_eq!((second.bit, second.effect.as_str()), (false, "nothing: another fault did the same all the while"));
+    assert_eq!(
+        (second.bit, second.effect.as_str()),
+        (false, "nothing: another fault masked it for its whole duration")
+    );
 }
 
 #[test]
@@ -259,7 +262,7 @@ fn a_disk_stays_stalled_when_another_fault_on_it_ends() {
     .run();
     let [first, slow, second] = &output.record.faults[..] else { panic!("three steps") };
     assert_bit(first, "held ");
-    assert_eq!((slow.bit, slow.effect.as_str()), (false, "nothing: another fault did the same all the while"));
+    assert_eq!((slow.bit, slow.effect.as_str()), (false, "nothing: another fault masked it for its whole duration"));
     assert_bit(second, "held ");
     assert_eq!(confirms(&output, "pub", began(first) + SECOND / 50, ended(second)), 0);
 }
@@ -289,7 +292,7 @@ fn a_link_stays_cut_and_a_process_paused_until_the_last_fault_ends() {
     assert_eq!(
         confirms(&output, "pub", began(&faults[0]) + SECOND / 10, ended(&faults[2])),
         0,
-        "nobody has a majority"
+        "no majority is connected"
     );
 }
 
@@ -304,7 +307,7 @@ fn a_node_that_lost_power_is_not_started_by_the_end_of_a_kill() {
     assert_eq!(downs(&output, "n1"), [(began(kill), ended(power), "killed")]);
     assert_eq!(ended(kill) - began(kill), SECOND);
     assert!(power.effect.contains("n1 was down already"), "{power:?}");
-    assert_eq!(power.bit, power.effect.starts_with("lost "), "it bit only if there was something to lose");
+    assert_eq!(power.bit, power.effect.starts_with("lost "), "the fault has an effect only if data was lost");
 }
 
 #[test]

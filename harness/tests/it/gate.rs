@@ -1,4 +1,4 @@
-//! Gates: policies, verdicts, baselines, and every exit code, with a script in the place of the simulation.
+//! Tests for `ferret gate` with a fake simulator: policies, verdicts, baselines and every exit code.
 
 mod baselines;
 mod earlier;
@@ -40,7 +40,7 @@ tolerance = "5%"
 metrics = { "unavailable.max" = "25%" }
 "#;
 
-/// A policy that this passes: planted bugs are caught at seed 3, everything else is well.
+/// Returns a simulator that satisfies `POLICY`: planted bugs are detected at seed 3, and all other runs pass.
 fn good() -> Script {
     Script { bad: Some((3, Verdict::Violated)), planted: true, ..Script::default() }
 }
@@ -58,7 +58,7 @@ fn gate(workspace: &Workspace, options: &[&str], script: &Script) -> Said {
     workspace.ferret(&args.collect::<Vec<_>>(), script)
 }
 
-/// The part of the output that is the gate's.
+/// Returns the gate's summary from the command output.
 fn verdict(said: &Said) -> String {
     let from = said.out.find("gate main").unwrap_or_else(|| panic!("no verdict: {}{}", said.out, said.err));
     said.out[from..].to_owned()
@@ -100,7 +100,7 @@ fn a_limit_of_what_no_run_measured_is_crossed_and_one_that_some_measured_says_ho
     let (code, told) = limit("\"end-to-end.p99\" = \"< 1s\"");
     assert_eq!(code, 99, "{told}");
     assert!(told.contains("no run measured it"), "{told}");
-    // Without a fault that ended, nothing took 0 s to recover.
+    // A run in which no fault ended has no recovery time, and must not count as 0 s.
     let (code, told) = limit("\"recovery.max\" = \"< 1s\"");
     assert_eq!(code, exit::PASS, "{told}");
     assert!(told.contains("0.0ns at worst, first seed 3; measured in 1 of 3\n"), "{told}");
@@ -124,7 +124,7 @@ fn a_bug_in_all_runs_of_a_gate_must_be_noticed_by_one() {
         let check = record.checks.into_iter().find(|check| check.name == "planted forget-vote").expect("it is a check");
         (said.code, check.verdict, check.finding)
     };
-    let missed = "not detected in 3 runs: ask for more `seeds`, or for faults that give it a chance";
+    let missed = "not detected in 3 runs: add more `seeds`, or faults that trigger the bug";
     assert_eq!(planted(&Script::default()), (104, Verdict::Vacuous, missed.to_owned()));
     assert_eq!(planted(&good()), (100, Verdict::Pass, "detected in 1 of 3 runs".to_owned()));
 }
@@ -158,11 +158,11 @@ fn a_spent_budget_ends_the_chase_of_planted_bugs_too() {
     assert!(workspace.read("out/gate.json").contains("not caught in 0 runs; the budget is spent"), "{}", said.out);
 }
 
-/// One row: what is done to a gate that passes, and the exit code that it must then have.
+/// A test case: one change to a passing gate, and the expected exit code.
 struct Row {
     code: u8,
     options: &'static [&'static str],
-    /// In the policy.
+    /// A `(from, to)` replacement in the policy text.
     replace: (&'static str, &'static str),
     script: fn() -> Script,
 }
@@ -181,7 +181,7 @@ fn ends_with(verdict: Verdict) -> Script {
     Script { bad: Some((2, verdict)), ..Script::default() }
 }
 
-/// Every exit code of the design, each from a gate that passes but for one thing.
+/// Produces every documented exit code by changing one thing in a passing gate.
 #[test]
 fn every_exit_code_has_its_cause() {
     let rows = [
@@ -216,7 +216,7 @@ fn every_exit_code_has_its_cause() {
         let said = gate(&workspace, row.options, &(row.script)());
         assert_eq!(said.code, row.code, "row {index}: {}{}", said.out, said.err);
     }
-    // Every code of the design is there.
+    // Check that the cases cover every documented exit code.
     let mut codes: Vec<u8> = rows.iter().map(|row| row.code).collect();
     codes.dedup();
     assert_eq!(codes, [0, 1, 2, 3, 4, 5, 10, 99, 100, 102, 103, 104]);
@@ -224,7 +224,7 @@ fn every_exit_code_has_its_cause() {
 
 #[test]
 fn the_worst_wins() {
-    // From the worst to the least, by pairs of neighbours: whichever comes first in a sweep.
+    // Exit codes from most to least severe. Severity does not depend on the order of runs in a sweep.
     let worst_first = [1, 103, 100, 102, 5, 99, 10, 104, 0];
     let verdicts = [
         Verdict::Internal,
@@ -241,7 +241,7 @@ fn the_worst_wins() {
     assert!(verdicts.is_sorted_by(|one, other| one > other));
 }
 
-/// All messages about the policy with `good` replaced by `bad`.
+/// Returns the rendered errors for `POLICY` with `good` replaced by `bad`.
 fn broken(good: &str, bad: &str) -> String {
     let workspace = workspace();
     assert!(POLICY.contains(good), "the policy has no {good:?}");

@@ -1,11 +1,11 @@
-//! How large nodes and queues grow in whole runs, and the limits on that.
+//! Tests for the measurement of memory, disk usage and queue depth, and for their thresholds.
 
 use ferret::{history::EventKind, run::RunOutput};
 use ferret_reports::{Growth, Verdict};
 
 use super::play::{self, Play};
 
-/// 30 messages a second of 10 KiB for four seconds, which rest unless somebody takes them.
+/// A publisher of 30 messages of 10 KiB per second, with no consumer.
 const PUBLISHER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 30\nbody = \"10KiB\"";
 const WITH_CONSUMER: &str = "[[publishers]]\nname = \"pub\"\nqueue = \"orders\"\nrate = 30\nbody = \"10KiB\"\n\
                              [[consumers]]\nname = \"con\"\nqueue = \"orders\"";
@@ -13,7 +13,7 @@ const LIMITS: &str = "thresholds = { \"memory.max\" = \"< 400KiB\", \"queue-dept
 
 fn grown(clients: &'static str) -> (RunOutput, Growth) {
     let output = play::run(&Play { clients, expect: LIMITS, ..Play::default() }.scenario(), 1);
-    let growth = output.record.growth.clone().expect("a simulation looks into its nodes");
+    let growth = output.record.growth.clone().expect("simulated runs measure growth");
     (output, growth)
 }
 
@@ -36,7 +36,7 @@ fn what_is_consumed_at_once_leaves_memory() {
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
 }
 
-/// 80 messages of 100 KiB within a second, each to six queues.
+/// Runs a scenario that fans out 80 messages of 100 KiB to six queues within one second.
 fn flooded(cluster: &str) -> RunOutput {
     let play = Play {
         run: "duration = \"1s\"",

@@ -1,5 +1,5 @@
-//! What clients do by habit: rely on others, cancel, leave, forward, use several channels; and admins, who change
-//! queues.
+//! Tests for workload client options (skipping declares, cancelling, disconnecting, forwarding, multiple channels) and
+//! for admin clients.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +30,7 @@ fn who_does_not_declare_finds_the_queue_that_was_declared_at_the_start() {
     );
     let declared =
         |kind: &EventKind| matches!(kind, EventKind::ChangeAsked { change: Change::DeclareQueue { .. }, .. });
-    // The one at the start, and the final drain through each node.
+    // One declare at startup, and one per node in the final drain.
     assert_eq!(count(&output, declared), 4);
     assert!(count(&output, |kind| matches!(kind, EventKind::Routed { mandatory: false, .. })) > 90);
     assert!(output.record.messages.delivered > 90);
@@ -49,7 +49,7 @@ fn consumers_cancel_and_consume_again_and_ack_many_at_once() {
     assert!(acks(true) > 4 * acks(false), "{} and {}", acks(true), acks(false));
 }
 
-/// The same settle as an ack of one or of many.
+/// Converts a settle event to an ack of the same tag with `multiple` set to `many`. Other events become `Ended`.
 fn settled(kind: &EventKind, many: bool) -> EventKind {
     match *kind {
         EventKind::Settle { channel, tag, .. } => {
@@ -72,17 +72,17 @@ fn a_client_that_closes_in_order_tells_so_and_one_that_vanishes_is_missed_by_its
     };
     let close = leaving("close");
     assert!(count(&close, |kind| matches!(kind, EventKind::ClosedInOrder { .. })) >= 8);
-    // How long the broker kept a consumer whose client had left, in nanoseconds.
+    // Nanoseconds from a client's departure until the broker detached its consumer.
     let kept = |output: &RunOutput| {
         let events = &output.history.events;
         let left = events.iter().position(|event| {
             matches!(&event.kind, EventKind::ChannelLost { reason, .. } if reason == "left" || reason.starts_with("its"))
         });
-        let left = left.expect("somebody left");
+        let left = left.expect("a client left");
         let detached = |kind: &EventKind| {
             matches!(kind, EventKind::Observed { observation: Observation::ConsumerDetached { .. }, .. })
         };
-        let gone = events[left..].iter().find(|event| detached(&event.kind)).expect("the broker noticed");
+        let gone = events[left..].iter().find(|event| detached(&event.kind)).expect("the broker detached the consumer");
         gone.at.0 - events[left].at.0
     };
     assert!(kept(&close) < SECOND, "{}", kept(&close));
@@ -145,7 +145,7 @@ fn who_stops_early_leaves_the_rest_in_the_queue() {
          [[consumers]]\nname = \"con\"\nqueue = \"orders\"\nuntil = \"1s\"",
     );
     let began = output.history.events.iter().find(|event| matches!(event.kind, EventKind::Publish { .. }));
-    let began = began.expect("somebody published").at.0;
+    let began = began.expect("a client published").at.0;
     let late = |from: u64, to: u64, wanted: fn(&EventKind) -> bool| {
         let within = |at: u64| (began + from * SECOND..began + to * SECOND).contains(&at);
         output.history.events.iter().filter(|event| within(event.at.0) && wanted(&event.kind)).count()
@@ -183,7 +183,7 @@ fn a_worker_that_keeps_a_message_for_too_long_loses_its_channel_and_the_run_says
         assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
         ferret_reports::remarks(&output.record)
     };
-    assert!(told("3s").is_some_and(|remarks| remarks.contains("(consumer timeout)")));
+    assert!(told("3s").is_some_and(|remarks| remarks.contains("closed by the consumer timeout")));
     assert_eq!(told("300ms"), None);
 }
 

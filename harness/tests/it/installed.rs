@@ -1,4 +1,4 @@
-//! The program itself in an empty folder, as somebody has it who installed it and has no checkout.
+//! Tests that run the binary in an empty directory, as for a user without a source checkout.
 
 use std::{fs, path::Path, process::Command};
 
@@ -12,7 +12,7 @@ impl Installed {
         Self(tempfile::tempdir().expect("a folder for the test"))
     }
 
-    /// The exit code, standard output and standard error.
+    /// Runs `ferret ARGS` and returns the exit code, stdout and stderr.
     fn ferret(&self, args: &[&str]) -> (Option<i32>, String, String) {
         let mut command = Command::new(env!("CARGO_BIN_EXE_ferret"));
         let done = command.current_dir(self.0.path()).args(args).output().expect("it runs");
@@ -25,7 +25,7 @@ fn code(code: u8) -> Option<i32> {
     Some(i32::from(code))
 }
 
-/// How many scenarios the tree has in and below `folder`.
+/// Counts the scenario files under `folder`, recursively.
 fn scenarios_in(folder: &Path) -> usize {
     let entries = fs::read_dir(folder).expect("a folder of the tree").map(|entry| entry.expect("its entry").path());
     let count = |path: std::path::PathBuf| {
@@ -45,7 +45,7 @@ fn the_program_brings_all_scenarios_of_the_tree_and_a_run_of_one_has_the_trees_t
     assert_eq!(ended, code(exit::PASS), "{err}");
     let tree = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let valid = all.lines().filter(|line| line.starts_with("ok "));
-    assert_eq!(valid.count(), scenarios_in(&tree), "build the program anew: {all}");
+    assert_eq!(valid.count(), scenarios_in(&tree), "rebuild the binary: {all}");
     let file = "smoke/lapin-leader-change.toml";
     let (own, trees) = (format!("builtin:{file}"), tree.join(file));
     let traces = [&*own, &*trees.to_string_lossy()].map(|path| {
@@ -98,7 +98,7 @@ fn a_new_scenario_replaces_nothing_and_needs_a_name() {
     let installed = Installed::new();
     assert_eq!(installed.ferret(&["new", "orders.toml"]).0, code(exit::PASS));
     let (ended, _, err) = installed.ferret(&["new", "orders", "--template", "lock"]);
-    assert_eq!((ended, &*err), (code(exit::USAGE), "ferret: orders.toml is there already; choose another name\n"));
+    assert_eq!((ended, &*err), (code(exit::USAGE), "ferret: orders.toml already exists; choose another name\n"));
     let written = fs::read_to_string(installed.0.path().join("orders.toml")).expect("it is there");
     assert!(written.contains("name = \"orders\"") && !written.contains("#:schema"), "{written}");
     for name in ["my orders", "n1", "gate", ""] {

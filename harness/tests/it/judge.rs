@@ -1,4 +1,4 @@
-//! `ferret judge`, from files to verdicts.
+//! Tests for `ferret judge`, from history files to verdicts.
 
 mod refused;
 mod taken;
@@ -15,7 +15,7 @@ use ferret::{
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// `ferret judge` runs no simulation.
+/// A simulator stub, because `ferret judge` never simulates.
 struct Nothing;
 
 impl Simulate for Nothing {
@@ -34,7 +34,7 @@ impl Simulate for Nothing {
     }
 }
 
-/// Exit code, standard output, standard error.
+/// Runs the command line in-process and returns the exit code, stdout and stderr.
 fn called(arguments: &[OsString]) -> (u8, String, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let mut streams =
@@ -45,7 +45,8 @@ fn called(arguments: &[OsString]) -> (u8, String, String) {
     (code, text(out), text(err))
 }
 
-/// The same for `ferret judge`; the paths of this machine are left out.
+/// Runs `ferret judge` on `history`. Returns the exit code, stdout and stderr, with the temporary directory removed
+/// from paths.
 fn ferret(history: &str, arguments: &[&str]) -> (u8, String, String) {
     ferret_bytes(history.as_bytes(), arguments)
 }
@@ -93,7 +94,7 @@ fn a_stale_read_is_shown_with_what_came_before() {
     let (code, out, err) = ferret(STALE, &[]);
     assert_eq!((code, err.as_str()), (100, ""));
     insta::assert_snapshot!(out);
-    // Had it begun a little earlier, it might have come before the second write.
+    // If the read starts slightly earlier, it overlaps the second write and may precede it.
     assert_eq!(plainly(&STALE.replace(r#""start": 21"#, r#""start": 20"#)), Verdict::Holds);
 }
 
@@ -211,7 +212,7 @@ fn an_unremoved_enqueue_followed_by_an_empty_dequeue_is_rejected() {
     let history = |end| line(0, "enqueue", json!(7), 0, Some(end)) + &line(1, "dequeue", Value::Null, 3, Some(4));
     assert_eq!(plainly(&history(2)), Verdict::Violated);
     assert_eq!(plainly(&history(3)), Verdict::Holds);
-    // Somebody may have taken it.
+    // A dequeue with an unknown outcome may have removed the value.
     assert_eq!(plainly(&(history(2) + &line(2, "dequeue", Value::Null, 1, None))), Verdict::Holds);
     insta::assert_snapshot!(ferret(&history(2), &[]).1);
 }
@@ -224,7 +225,7 @@ fn values_overtaken_in_a_queue_are_told_with_their_operations() {
     insta::assert_snapshot!(ferret(&history, &[]).1);
 }
 
-/// Two values are enqueued one after the other, and one process drains the queue.
+/// Returns a history that enqueues 1 and then 2, followed by a drain that returns `values`.
 fn drain(values: &str) -> String {
     line(0, "enqueue", json!(1), 0, Some(1))
         + &line(0, "enqueue", json!(2), 2, Some(3))
@@ -238,7 +239,7 @@ fn a_drain_takes_everything_in_order() {
         assert_eq!(plainly(&drain(wrong)), Verdict::Violated, "{wrong}");
     }
     insta::assert_snapshot!(ferret(&drain("[2, 1]"), &[]).1 + &ferret(&drain("[1]"), &[]).1);
-    // What came twice is for the search.
+    // Duplicate values make the checker fall back to the general search.
     let twice = |values: &str| drain(values).replacen("\"value\":2", "\"value\":1", 1);
     assert_eq!(plainly(&twice("[1, 1]")), Verdict::Holds);
     assert_eq!(plainly(&twice("[1]")), Verdict::Violated);
@@ -253,7 +254,7 @@ fn others_may_come_between_the_steps_of_a_drain() {
     assert_eq!(plainly(&(drain("[2]") + &other("drain", 1).replace(":1}", ":[1]}"))), Verdict::Holds);
     assert_eq!(plainly(&(drain("[1, 2, 3]") + &other("enqueue", 3))), Verdict::Holds);
     assert_eq!(plainly(&(drain("[1, 3, 2]") + &other("enqueue", 3))), Verdict::Violated);
-    // It may have come after the drain had found nothing.
+    // The enqueue may have taken effect after the drain found the queue empty.
     assert_eq!(plainly(&(drain("[1, 2]") + &other("enqueue", 3))), Verdict::Holds);
 }
 
@@ -272,8 +273,8 @@ fn a_hundred_thousand_operations_with_drains_are_judged_within_the_budget() {
 
 #[test]
 fn a_spent_budget_is_undecided_and_never_a_pass() {
-    // Each step from one value to another may have been taken once, at any time. Seven of them lead to 7, which was
-    // read eight times, with 0 in between: to refute that, the search has to try very many ways round.
+    // Each compare-and-set between two values may have happened once, at any time. Only seven of them write 7, but 7 is
+    // read eight times with 0 in between. Refuting this requires trying very many orders.
     let pairs = (0..64).map(|pair| (pair / 8, pair % 8)).filter(|(from, to)| from != to);
     let mut history: String = pairs.map(|(from, to)| line(from, "cas", json!([from, to]), 0, None)).collect();
     for turn in 0..8 {
@@ -287,10 +288,10 @@ fn a_spent_budget_is_undecided_and_never_a_pass() {
     let (code, out) = judged(&history);
     assert_eq!(code, 102, "{out}");
     assert!(out.contains("--budget"), "{out}");
-    // A value from nowhere needs no search.
+    // A read of a value that was never written is rejected without a search.
     let (code, out) = judged(&(history + &line(100, "read", json!(77), 1000, Some(1001))));
     assert_eq!(code, 100, "{out}");
-    assert!(out.contains("saw what nobody had written"), "{out}");
+    assert!(out.contains("saw a value that had not been written"), "{out}");
 }
 
 const JEPSEN: &str = r#"[{:type :invoke, :f :read, :value nil, :process 0, :time 1, :index 0}
@@ -416,7 +417,7 @@ fn help_teaches_the_line_format() {
     insta::assert_snapshot!(cli::help(Some("judge")));
 }
 
-/// Processes that read and write registers, each operation overlapping those of its neighbours.
+/// Returns a valid history of register reads and writes in which consecutive operations overlap.
 fn registers(operations: u64, keys: u64) -> String {
     let mut lines = String::new();
     let mut held = vec![0; keys as usize];

@@ -1,4 +1,4 @@
-//! The unmodified lapin crate, in lock-step with a simulated client machine, against a scripted broker on another.
+//! Tests the unmodified lapin crate, run in lock-step on a simulated machine, against a scripted broker.
 
 mod broker;
 
@@ -194,7 +194,7 @@ fn a_handshake_into_a_partition_fails_with_its_stream() {
 fn a_handshake_without_an_answer_ends_when_it_is_cancelled() {
     let told = simulate(Script { silent: true, ..Script::default() }, async |client| {
         tokio::select! {
-            _ = client.connect(client.options()) => panic!("nobody answers"),
+            _ = client.connect(client.options()) => panic!("the broker is silent"),
             () = client.platform.sleep(seconds(15)) => {}
         }
         client.threads_end().await;
@@ -323,10 +323,11 @@ fn a_panic_on_lapins_thread_fails_the_run() {
     assert!(message.contains("lapin's I/O thread panicked"), "{message}");
 }
 
-/// How many messages [`work`] moves.
+/// The number of messages that [`publish_and_consume`] sends.
 const MESSAGES: usize = 50;
 
-/// A publisher with confirms in one task and a consumer with acks in another, on one connection. All calls are watched.
+/// Publishes with confirms in one task and consumes with acks in another, on one connection. All calls go through
+/// `Connection::watch`.
 async fn work(client: &Client, connection: &Connection) {
     let (done, finished) = tokio::sync::oneshot::channel();
     let consuming = client.clone();
@@ -360,7 +361,7 @@ async fn work(client: &Client, connection: &Connection) {
         client.platform.sleep(seconds(1)).await;
     };
     connection.watch(publisher).await;
-    // A channel that is still closing makes lapin fail the close of the connection.
+    // Wait for the channels to close: lapin fails a connection close while a channel is still closing.
     client.platform.sleep(seconds(1)).await;
 }
 
@@ -375,10 +376,10 @@ async fn publish(channel: &Channel, body: &[u8]) -> lapin::Result<PublisherConfi
     channel.basic_publish("".into(), "q".into(), BasicPublishOptions::default(), body, properties).await
 }
 
-/// What happened, and at what virtual time.
+/// Event descriptions with their virtual times.
 type Told = Vec<(Duration, String)>;
 
-/// What client and broker tell.
+/// An event log shared by the client and the broker.
 #[derive(Clone, Default)]
 struct Diary(Rc<RefCell<Told>>);
 
@@ -388,12 +389,12 @@ impl Diary {
     }
 }
 
-/// lapin's threads so far, as `/proc` names them.
+/// The paths under `/proc` of all threads that lapin has started.
 #[derive(Clone, Default)]
 struct Threads(Arc<Mutex<Vec<String>>>);
 
 impl Threads {
-    /// Waits (the operating system needs some microseconds) until none of the threads is left.
+    /// Asserts that all threads have exited, spinning briefly while the OS removes them.
     fn assert_ended(&self) {
         let threads = self.0.lock().unwrap();
         assert!(!threads.is_empty());
@@ -438,12 +439,12 @@ impl Client {
         self.diary.note(&self.platform, format!("client: {event}"));
     }
 
-    /// From the next tick on nothing passes between client and broker.
+    /// Partitions the client from the broker, starting with the next tick.
     fn cut_off(&self) {
         self.cut_off.set(true);
     }
 
-    /// Gives lapin time to say goodbye; then all of its threads are gone.
+    /// Gives lapin time to shut down, then asserts that its threads have exited.
     async fn threads_end(&self) {
         self.platform.sleep(seconds(1)).await;
         self.threads.assert_ended();
@@ -454,13 +455,13 @@ fn config(seed: u64) -> WorldConfig {
     WorldConfig { seed, trace: TraceMode::Record, ..WorldConfig::default() }
 }
 
-/// Streams that outlast every heartbeat.
+/// Returns TCP timeouts long enough that the heartbeat timeout always fires first.
 fn patient_streams() -> ferret::sim::StreamConfig {
     let patience = seconds(1000);
     ferret::sim::StreamConfig { user_timeout: patience, keep_alive_idle: patience, ..Default::default() }
 }
 
-/// Runs `client` against a broker that follows `script` until it ends; what both told.
+/// Runs `client` to completion against a broker that follows `script`, and returns the events of both.
 fn simulate(script: Script, client: impl AsyncFn(Client) + Copy + Send + 'static) -> Told {
     simulate_in(config(1), script, client)
 }
@@ -469,7 +470,7 @@ fn simulate_in(config: WorldConfig, script: Script, client: impl AsyncFn(Client)
     run_isolated(config.seed, move || simulate_world(config, script, client).0.expect("no task panics")).unwrap()
 }
 
-/// See [`simulate`], on the simulation's own thread.
+/// Runs the client and the scripted broker on the current thread, and returns their events and the trace.
 fn simulate_world(
     config: WorldConfig,
     script: Script,
@@ -494,7 +495,7 @@ fn simulate_world(
         world.has_exited(client)
     });
     let told = ended.map(|ended| {
-        assert!(ended, "the client has not come to its end");
+        assert!(ended, "the client did not finish");
         diary.0.take()
     });
     (told, world.take_trace())

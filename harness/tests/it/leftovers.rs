@@ -1,4 +1,4 @@
-//! What a call finds where it is to write, and what it says of what it was given and did not run.
+//! Tests how commands treat existing files in the output directory, and how they report inputs that they did not run.
 
 use std::{ffi::OsString, fs, path::Path};
 
@@ -10,7 +10,7 @@ use crate::{
     workspace::Workspace,
 };
 
-/// Runs `ferret ARGS`; the exit code and what was printed as errors.
+/// Runs `ferret ARGS` in-process and returns the exit code and stderr.
 fn ferret(args: &[&str], script: &Script) -> (u8, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let code = {
@@ -59,7 +59,7 @@ fn old_runs_do_not_stand_beside_new_ones_and_what_is_not_ours_stays() {
     assert_eq!(run(&first, "1..3"), (exit::PASS, String::new()));
     fs::write(out.join("notes.txt"), "mine").expect("a note is written");
     let (code, err) = run(&second, "7..8");
-    assert_eq!((code, err), (exit::PASS, format!("removed 3 runs of an earlier call from {}\n", text(&out))));
+    assert_eq!((code, err), (exit::PASS, format!("removed 3 runs of an earlier invocation from {}\n", text(&out))));
     assert!(!out.join("first").exists() && out.join("second/seed-7/run.json").exists());
     assert_eq!(fs::read_to_string(out.join("notes.txt")).expect("it is there"), "mine");
 }
@@ -99,27 +99,27 @@ fn what_was_not_run_is_listed_by_seed_and_by_why() {
     let (code, junit, summary) = run(&interrupted(), &["--seeds", "1..4"]);
     assert_eq!(code, exit::INCOMPLETE);
     assert!(
-        junit.contains("<testsuites name=\"ferret\" tests=\"8\" failures=\"1\" errors=\"0\" skipped=\"7\""),
+        junit.contains("<testsuites name=\"ferret\" tests=\"8\" skipped=\"7\" failures=\"1\" errors=\"0\""),
         "{junit}"
     );
     assert_eq!(junit.matches("<skipped message=\"not run: interrupted\"/>").count(), 7, "{junit}");
-    assert!(junit.contains("classname=\"second\" name=\"seed 4\""), "{junit}");
-    assert!(summary.contains("7 runs not made: interrupted"), "{summary}");
+    assert!(junit.contains("name=\"seed 4\" classname=\"second\""), "{junit}");
+    assert!(summary.contains("7 runs skipped: interrupted"), "{summary}");
     assert!(summary.contains("| first | 2 to 4 |\n| second | 1 to 4 |"), "{summary}");
     let (_, junit, summary) = run(&interrupted(), &["--seeds", "1..60"]);
     assert!(junit.contains("name=\"seeds 51 to 75\"") && junit.contains("tests=\"6\""), "{junit}");
     assert!(junit.contains("message=\"25 of 25 seeds were not run: interrupted\""), "{junit}");
-    assert!(summary.contains("119 runs not made"), "{summary}");
+    assert!(summary.contains("119 runs skipped"), "{summary}");
     let fails = Script { bad: Some((2, Verdict::Violated)), ..Script::default() };
     let (code, junit, summary) = run(&fails, &["--seeds", "1..4", "--max-fail", "1"]);
     assert_eq!(code, Verdict::Violated.exit_code());
-    assert!(junit.contains("not run: as many runs had failed as were asked for"), "{junit}");
+    assert!(junit.contains("not run: the failure limit was reached"), "{junit}");
     assert!(summary.contains("| first | 3 to 4 |") && summary.contains("| second | 2 to 4 |"), "{summary}");
     let (_, junit, summary) = run(&Script::default(), &["--seeds", "1..2"]);
     assert!(junit.contains("skipped=\"0\"") && !junit.contains("<skipped"), "{junit}");
-    assert!(!summary.contains("not made"), "{summary}");
+    assert!(!summary.contains("skipped"), "{summary}");
     let (_, junit, summary) = run(&Script::default(), &["--seeds", "1..", "--max-fail", "1", "--budget", "50ms"]);
-    assert!(!junit.contains("<skipped") && !summary.contains("not made"), "without an end nothing is missing");
+    assert!(!junit.contains("<skipped") && !summary.contains("skipped"), "without an end nothing is missing");
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn control_characters_in_names_of_files_reach_no_terminal_and_no_report() {
         let said = workspace.ferret(&[verb, "@s"], &script);
         assert_eq!((said.code, said.out.as_str()), (exit::INVALID_SCENARIO, ""));
         let told =
-            "FOLDER/s/a\\u{1b}[2J.toml: its name has control characters, which are orders on terminals; rename it";
+            "FOLDER/s/a\\u{1b}[2J.toml: its name has control characters, which terminals would interpret; rename it";
         assert!(said.err.contains(told), "{}", said.err);
     }
     for args in [&["explain", "@a\u{7}"][..], &["run", "@s", "--out", "@a\u{7}/out"], &["man", "@a\u{7}"]] {
@@ -228,14 +228,14 @@ fn a_file_of_anothers_is_not_replaced_and_what_ferret_left_is() {
         workspace.write(&file, "mine");
         let (ran, said) = (script.ran.lock().expect("no run panicked").len(), run());
         let told = format!(
-            "ferret: FOLDER/{file} would be replaced, and no earlier call left it: name another folder with \
+            "ferret: FOLDER/{file} would be replaced, but is not an earlier Ferret result: name another folder with \
              --out, or remove it\n"
         );
         assert_eq!((said.code, said.err), (exit::USAGE, told));
         assert_eq!((workspace.read(&file), script.ran.lock().expect("no run panicked").len()), ("mine".into(), ran));
         fs::remove_file(workspace.path(&file)).expect("it is there");
     }
-    assert_eq!((run().code, run().code), (exit::PASS, exit::PASS), "what a call left is the next one's to replace");
+    assert_eq!((run().code, run().code), (exit::PASS, exit::PASS), "earlier output may be overwritten");
     for name in ["report.html", "first/seed-1/run.json"] {
         let (place, other) = (workspace.path(&format!("out/{name}")), workspace.path("other"));
         fs::rename(&place, &other).expect("it is there");
@@ -254,7 +254,7 @@ fn a_folder_that_another_call_writes_to_is_refused_at_once_and_the_other_call_is
     assert_eq!(run().code, exit::PASS);
     workspace.write("out/.ferret.lock", "`ferret run b.toml --out out` (process 17)\n");
     let other = fs::File::open(workspace.path("out/.ferret.lock")).expect("it is there");
-    other.lock().expect("nobody else has it");
+    other.lock().expect("the lock is free");
     let (ran, said) = (script.ran.lock().expect("no run panicked").len(), run());
     assert_eq!((said.code, said.out.as_str()), (exit::USAGE, ""), "{}", said.err);
     assert!(
@@ -263,8 +263,8 @@ fn a_folder_that_another_call_writes_to_is_refused_at_once_and_the_other_call_is
         said.err
     );
     assert_eq!(script.ran.lock().expect("no run panicked").len(), ran);
-    assert!(workspace.path("out/first/seed-1/run.json").exists(), "what is there stays");
-    // The lock goes with whoever held it, also if that was killed.
+    assert!(workspace.path("out/first/seed-1/run.json").exists(), "existing results are kept");
+    // The lock is released when its file is closed, which also happens if the holder is killed.
     drop(other);
     assert_eq!(run().code, exit::PASS);
     assert!(!workspace.path("out/.ferret.lock").exists());
@@ -280,11 +280,11 @@ fn what_can_no_longer_be_written_takes_no_verdict_with_it() {
         assert_eq!(said.code, exit::USAGE, "{}{}", said.out, said.err);
         assert!(said.out.contains(known), "{}", said.out);
         assert!(said.err.contains("cannot make the folder FOLDER/out/first/seed-2"), "{}", said.err);
-        assert_eq!(script.ran.into_inner().expect("no run panicked"), [1, 2], "nothing is begun any more");
+        assert_eq!(script.ran.into_inner().expect("no run panicked"), [1, 2], "no further run starts");
         let summary = workspace.read("out/summary.md");
-        assert!(summary.contains("7 runs not made: cannot make the folder"), "{summary}");
+        assert!(summary.contains("7 runs skipped: cannot make the folder"), "{summary}");
         fs::remove_file(workspace.path("out/first/seed-2")).expect("it is there");
     }
     let said = workspace.ferret(&["run", "@a.toml", "--out", "@out"], &Script::default());
-    assert_eq!(said.code, exit::PASS, "what was left is in nobody's way: {}", said.err);
+    assert_eq!(said.code, exit::PASS, "partial output does not block the next run: {}", said.err);
 }

@@ -1,4 +1,4 @@
-//! `ferret live`: real processes, and a real loss that must be told.
+//! Tests for `ferret live` with real processes, including the detection of real data loss.
 
 mod clusters;
 
@@ -53,7 +53,7 @@ fn live(folder: &Path, scenario: &str, args: &[&str]) -> Command {
     command
 }
 
-/// A call that ends with its test, however that ends.
+/// A child process that is killed on drop, even if the test panics.
 struct Running(Child);
 
 impl Deref for Running {
@@ -72,7 +72,7 @@ impl DerefMut for Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may already have exited.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
 }
@@ -81,7 +81,7 @@ fn told(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
-/// The processes of nodes whose data is below `folder`.
+/// Returns the PIDs of the nodes whose data directory is under `folder`.
 fn nodes(folder: &Path) -> Vec<u32> {
     let data = format!("--data={}", folder.display());
     let processes = fs::read_dir("/proc").expect("a list of processes").flatten();
@@ -102,16 +102,16 @@ fn a_killed_node_costs_nothing_and_no_process_outlives_the_call() {
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
     assert!(record.contains("killed the process of n"), "{record}");
     let record: RunRecord = serde_json::from_str(&record).expect("a record");
-    let growth = record.growth.expect("its own nodes are looked at");
+    let growth = record.growth.expect("growth is measured for managed nodes");
     assert!(growth.disk_max_bytes > 0 && growth.memory_max_bytes > Some(1 << 20), "{growth:?}");
-    assert!(growth.queue_depth_max_queue.is_empty(), "nobody looks into a queue: {growth:?}");
+    assert!(growth.queue_depth_max_queue.is_empty(), "live runs do not measure queue depth: {growth:?}");
     assert_eq!(nodes(folder.path()), Vec::<u32>::new());
 }
 
 #[test]
 fn what_vanishes_from_real_disks_without_a_fault_is_a_loss() {
     let folder = tempfile::tempdir().expect("a folder");
-    // The command says where the cluster is, and lasts until this test lets it end.
+    // The command prints the broker address and runs until the test closes its stdin.
     let command = ["--", "sh", "-c", "echo $AMQP_HOST:$AMQP_PORT; read -r over; true"];
     let mut running = live(folder.path(), SCENARIO, &command);
     let mut running = running.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().map(Running).expect("it runs");
@@ -147,7 +147,7 @@ fn publish(address: &str, folder: &Path) {
             let outcome = link.next().await;
             assert!(matches!(outcome, LinkEvent::Outcome { outcome: PublishOutcome::Confirmed, .. }));
         }
-        // Ferret looks into each of them, and connects more often for that than any application should.
+        // Ferret inspects each queue, which opens more connections than an application should.
         for queue in 0..20 {
             link.ask(&Request::DeclareQueue(LinkSetup { queue: format!("other-{queue}"), ..setup.clone() }));
             assert!(matches!(link.next().await, LinkEvent::Changed));
@@ -155,7 +155,7 @@ fn publish(address: &str, folder: &Path) {
     });
 }
 
-/// What no fault of the timeline does: ends all nodes, and empties their disks.
+/// Kills all nodes and deletes their data, bypassing the fault timeline.
 fn destroy(folder: &TempDir) {
     let data = folder.path().join("out/short/seed-1/nodes");
     assert_eq!(nodes(folder.path()).len(), 3);
@@ -185,7 +185,7 @@ fn a_test_breaks_things_itself_and_asks_what_was_lost() {
     assert!(status == 200 && killed.contains("(leader of orders)"), "{status} {killed}");
     let node = killed.split(' ').nth(1).expect("it is named");
     let (status, why) = ask(&ferret, "POST /faults", &format!(r#"{{"kill": {{"node": "{node}"}}}}"#), "");
-    assert!(status == 422 && why.contains("does not run"), "{status} {why}");
+    assert!(status == 422 && why.contains("is not running"), "{status} {why}");
     let (status, why) = ask(&ferret, "POST /faults", r#"{"kil": {"node": "n1"}}"#, "");
     assert!(status == 422 && why.contains("unknown key `kil`"), "{status} {why}");
     assert_eq!(ask(&ferret, "POST /faults", kill, "Origin: http://example.org\r\n").0, 403);
@@ -210,11 +210,11 @@ fn a_test_that_asks_for_a_verdict_hears_that_a_node_cannot_start() {
     let data = folder.path().join("out/short/seed-1/nodes/n2");
     fs::create_dir(&data).and_then(|()| fs::create_dir(data.join("lock"))).expect("its lock is no file");
     let (status, why) = ask(&ferret.expect("it is printed"), "GET /verdict", "", "");
-    assert!(status == 500 && why.contains("n2 ended before it took clients"), "{status} {why}");
+    assert!(status == 500 && why.contains("n2 exited before it accepted clients"), "{status} {why}");
     assert!(!running.wait().expect("it ends").success());
 }
 
-/// Sends a request, and gives the status and the body of its answer.
+/// Sends an HTTP request and returns the response status and body.
 fn ask(address: &str, request: &str, body: &str, header: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(address).expect("it listens");
     let length = body.len();
@@ -235,7 +235,7 @@ fn a_command_that_is_not_there_or_never_connects_is_named() {
     let output = live(folder.path(), SCENARIO, &["--", "no-such-program"]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(i32::from(exit::USAGE)), "{}", told(&output));
     assert!(told(&output).contains("cannot start no-such-program: there is no such program"), "{}", told(&output));
-    // What it leaves in a session of its own ends as well.
+    // A daemon that the command starts in a new session is killed too.
     let daemon = "setsid sleep 1000 > /dev/null 2>&1 & echo daemon $!";
     let output = live(folder.path(), SCENARIO, &["--", "sh", "-c", daemon]).output().expect("it runs");
     let told = told(&output);
@@ -267,7 +267,7 @@ steps = [
     let output = live(folder.path(), &disturbed, &[]).output().expect("it runs");
     assert_eq!(output.status.code(), Some(i32::from(exit::PASS)), "{}", told(&output));
     let record = fs::read_to_string(folder.path().join("out/short/seed-1/run.json")).expect("a record");
-    for effect in ["slowed", "falsified", "held", "delayed", "crashed 1 client", "unsynced bytes"] {
+    for effect in ["slowed", "skewed", "held", "delayed", "crashed 1 client", "unsynced bytes"] {
         assert!(record.contains(effect), "{effect}: {record}");
     }
     assert!(!record.contains(r#""bit": false"#), "{record}");
@@ -276,7 +276,7 @@ steps = [
 #[test]
 fn nodes_of_an_older_program_come_back_as_this_one_with_their_data() {
     let folder = tempfile::tempdir().expect("a folder");
-    // Tells who starts it, and is this program otherwise.
+    // A wrapper script that logs each start and then executes the current binary.
     let older = folder.path().join("older");
     let script = format!("#!/bin/sh\necho \"$*\" >> {}/starts\nexec {} \"$@\"\n", folder.path().display(), PROGRAM);
     fs::write(&older, script).expect("a script is written");
@@ -318,20 +318,23 @@ fn applications_speak_tls_if_they_like() {
     assert_eq!(running.wait().expect("it ends").code(), Some(104), "nothing was published");
 }
 
-/// Connects as somebody who trusts only the certificate in the file `authority`.
+/// Opens a TLS connection that trusts only the CA certificate in the file `authority`.
 async fn greet(address: &str, authority: &str) -> impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(authority).expect("a certificate")).expect("it is one of an authority");
+    roots.add(CertificateDer::from_pem_file(authority).expect("a certificate")).expect("a CA certificate");
     #[expect(deprecated, reason = "the provider with post-quantum algorithms cannot be built with a linker alone")]
     let provider = rustls::crypto::ring::default_provider();
     let client = ClientConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions();
-    let client = client.expect("it has some").with_root_certificates(roots).with_no_client_auth();
+    let client = client
+        .expect("the provider supports the default TLS versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     let stream = tokio::net::TcpStream::connect(address).await.expect("it listens");
     let name = ServerName::try_from("127.0.0.1").expect("an address");
     TlsConnector::from(Arc::new(client)).connect(name, stream).await.expect("it is trusted")
 }
 
-/// Whether there is such a process, and it has not ended.
+/// Returns whether the process with this PID exists and has not exited.
 fn is_running(process: &str) -> bool {
     fs::read(Path::new("/proc").join(process).join("cmdline")).is_ok_and(|line| !line.is_empty())
 }

@@ -1,4 +1,4 @@
-//! A queue of one message as a lock: what lockers do, and what the run concludes.
+//! Tests for locker clients, which use a one-message queue as a lock, and for the resulting verdicts.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ take = "consume"
 hold = "50ms..150ms"
 "#;
 
-/// Holders that work for longer than the cluster waits for a node.
+/// Lockers that hold the lock for longer than the cluster takes to declare a node dead.
 const SLEEPERS: &str = r#"
 [[lockers]]
 name = "holder"
@@ -43,7 +43,7 @@ fn of(output: &RunOutput, invariant: &str) -> InvariantResult {
     found.expect("every invariant is judged").clone()
 }
 
-/// Who took the lock, and how it was given back.
+/// Returns the clients that acquired the lock and the methods (nack, reject) that released it.
 fn takers(output: &RunOutput) -> (BTreeSet<String>, BTreeSet<String>) {
     let (mut takers, mut ways) = (BTreeSet::new(), BTreeSet::new());
     let mut clients = std::collections::BTreeMap::new();
@@ -75,14 +75,14 @@ fn the_lock_goes_round_and_ends_where_it_began() {
         assert_eq!(output.record.verdict, Verdict::Pass, "{run} {clients}: {:?}", output.record.reasons);
         let lock = of(&output, "lock");
         assert!(lock.required && lock.checked > 15, "{run} {clients}: {lock:?}");
-        assert_eq!(lock.explanation, None, "nobody was cut off");
+        assert_eq!(lock.explanation, None, "no holder was isolated");
         let (takers, ways) = takers(&output);
         assert_eq!(Vec::from_iter(&takers), ["drain", "locker-1", "locker-2", "locker-3"], "{run} {clients}");
         assert_eq!(ways.len(), 2, "{run} {clients}: {ways:?}");
     }
 }
 
-/// The leader is alone for longer than the cluster waits for a node.
+/// Returns a scenario that isolates the leader for long enough to be declared dead.
 fn cut_off(clients: &'static str) -> Scenario {
     let step = r#"{ at = "1s", partition = { isolate = "leader:orders" }, for = "8s" }"#;
     Play { run: "duration = \"12s\"", clients, ..Play::of(step) }.scenario()
@@ -103,7 +103,7 @@ fn a_holder_that_is_cut_off_believes_in_its_lock_and_that_is_no_violation() {
 #[test]
 fn two_sides_that_decide_alone_both_give_the_lock_away() {
     let alone = Scenario { sabotage: Some(Sabotage::CommitAlone), ..cut_off(GETTERS) };
-    // The side that is left alone must have had the lock.
+    // Try several seeds, because the isolated side must have had the lock.
     let violated = (1..=8).map(|seed| of(&play::run(&alone, seed), "lock")).find(|lock| {
         assert_ne!(lock.verdict, InvariantVerdict::Vacuous);
         lock.verdict == InvariantVerdict::Violated

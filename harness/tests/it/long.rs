@@ -1,4 +1,5 @@
-//! A long run forgets what is settled, and comes to the verdicts and figures of one that holds its whole history.
+//! Tests that a long run, which prunes settled messages from its history, gives the same verdicts and metrics as with
+//! the full history.
 
 use std::{fs, io::Read, sync::atomic::AtomicBool};
 
@@ -20,8 +21,8 @@ use crate::{
 
 const HOLD: usize = 5_000;
 
-/// Clients of several kinds on queues with and without rules. Every fault that costs a node something comes again and
-/// again.
+/// Returns a scenario with several client kinds, queues with and without limits, and repeated power losses and
+/// partitions.
 fn text(seconds: u64) -> String {
     format!(
         r#"
@@ -74,7 +75,7 @@ fn a_run_that_forgets_has_the_verdicts_and_figures_of_one_that_does_not() {
     assert_eq!((whole.verdict, &whole.trace_hash), (long.verdict, &long.trace_hash));
     assert_eq!(verdicts(&whole.invariants), verdicts(&long.invariants));
     for (whole, long) in whole.invariants.iter().zip(&long.invariants) {
-        // What is owed only at a channel's end, or after the bound, is not counted again for what was done before.
+        // Checks that run only at channel close or after the liveness bound do not count pruned events.
         let counts_later = ["settle-applied", "liveness"].contains(&&*whole.name);
         assert!(whole.checked == long.checked || counts_later && long.checked < whole.checked, "{whole:?}, {long:?}");
     }
@@ -93,7 +94,7 @@ fn a_violation_at_the_beginning_is_still_the_verdict_and_forgetting_goes_on_behi
     }
 }
 
-/// The invariant is violated, with the whole history and with what is left of it after the message was forgotten.
+/// Asserts that the invariant is violated in both the full and the pruned history.
 fn is_found_late(history: &History, name: Invariant) {
     assert!(violated(history).contains(&name.name().to_owned()));
     let left = check::left_of(history, &CheckConfig::default(), HOLD);
@@ -101,7 +102,7 @@ fn is_found_late(history: &History, name: Invariant) {
     let said = result.explanation.unwrap_or_default();
     assert!(result.verdict == InvariantVerdict::Violated && said.contains("settled before"), "{name:?}: {said}");
     let count = check::check(&left, &CheckConfig::default(), &[Invariant::DeliveryCount]).remove(0);
-    assert_eq!(count.verdict, InvariantVerdict::Undecided, "nobody knows how often it was put back before");
+    assert_eq!(count.verdict, InvariantVerdict::Undecided, "the earlier requeue count was pruned");
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn a_message_that_comes_back_long_after_it_was_forgotten_is_a_violation() {
         _ => None,
     });
     let (group, message) = settled.expect("messages are settled");
-    // Every replica puts it back with each entry that numbers new ones.
+    // Make each replica requeue the settled message in every entry that enqueues new messages.
     let put_back = |event: &Event| match event.kind {
         EventKind::Observed { node, observation: Observation::Enqueued { group: of, .. } } if of == group => {
             let observation = Observation::Requeued { group, message };
@@ -173,10 +174,10 @@ fn the_folder_of_a_run_that_forgot_has_every_event_and_explains_any_message() {
     assert_eq!((story.0, &story.1), (exit::PASS, &whole_story.1));
     assert!(page.contains("This run is long") && !whole_page.contains("This run is long"));
     let section = |page: &str, id: &str| {
-        let (_, rest) = page.split_once(&format!("<section id={id}>")).expect("the page has the section");
+        let (_, rest) = page.split_once(&format!("<section id=\"{id}\">")).expect("the page has the section");
         rest[..rest.find(if id == "losses" { "</p>" } else { "</section>" }).expect("it ends")].to_owned()
     };
-    assert!(page.contains("a later attempt was received") && !page.contains("nobody was there to see it"));
+    assert!(page.contains("a retry was received") && !page.contains("no effect that a client observed"));
     for id in ["silences", "recoveries", "losses"] {
         assert_eq!(section(&page, id), section(&whole_page, id));
     }

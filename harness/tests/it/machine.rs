@@ -1,4 +1,4 @@
-//! Start, exit, kill, power loss and pause of a machine's process.
+//! Tests for a simulated machine's process: start, exit, kill, power loss, pause, slow CPU and clock faults.
 
 use std::{cell::Cell, io::ErrorKind, rc::Rc, time::Duration};
 
@@ -69,7 +69,7 @@ fn the_kernel_of_a_paused_process_goes_on_acknowledging_until_its_window_is_full
     run(&world, millis(100));
     world.pause(b);
     run(&world, seconds(40));
-    // What b had read before, b's window of 256 KiB, and a's own send buffer of the same size.
+    // The total is the data read before the pause, plus b's 256 KiB receive window and a's 256 KiB send buffer.
     assert!((524..650).contains(&written.len()), "{}", written.len());
     world.resume(b);
     run(&world, seconds(3));
@@ -185,7 +185,7 @@ fn a_power_loss_sends_nothing_not_even_from_destructors() {
     world.power_off(b);
     run(&world, seconds(60));
     assert_eq!(world.link(b, a).sent, before);
-    assert!(world.link(a, b).sent > world.link(a, b).delivered, "a's probes reach nobody");
+    assert!(world.link(a, b).sent > world.link(a, b).delivered, "a's probes are not delivered");
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn observations_reach_the_sink_with_time_and_node() {
     assert_eq!((*node, fact), (3, &Observation::Started { incarnation: 1 }));
 }
 
-/// A process with a task that yields ten times for each piece of work, and one that ticks every 10 ms.
+/// Starts a process with two tasks: one yields ten times per work item, and the other ticks every 10 ms.
 fn worker_and_ticker(world: &World) -> (MachineId, Seen<Duration>, Seen<Duration>) {
     let (worked, ticked) = (Seen::new(), Seen::new());
     let (work, ticks) = (worked.clone(), ticked.clone());
@@ -323,7 +323,7 @@ fn a_process_killed_on_a_slow_processor_starts_again_slowly() {
     assert!((5..30).contains(&(worked.len() - before)), "{}", worked.len() - before);
 }
 
-/// A process that tells its monotonic and its wall clock every 100 ms by its own timer.
+/// Starts a process that records its monotonic and wall clocks every 100 ms of its local time.
 fn clock_watcher(world: &World) -> (MachineId, Seen<(Duration, Duration)>) {
     let told = Seen::new();
     let seen = told.clone();
@@ -375,7 +375,7 @@ fn a_change_of_rate_reaches_a_timer_that_was_already_set() {
         run(&world, seconds(1));
         world.set_clock_rate(a, ClockRate::Drift(gain));
         run(&world, seconds(30));
-        // One second at the true rate, nine more by the wrong clock.
+        // The sleep runs for one second at the true rate, then for nine seconds of the drifting clock.
         let woke = woke.last().unwrap();
         assert!((millis(expected)..=millis(expected + 2)).contains(&woke), "{gain}: {woke:?}");
     }

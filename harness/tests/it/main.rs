@@ -1,4 +1,4 @@
-//! Ferret's integration tests, one binary.
+//! Ferret's integration tests, built as one binary.
 
 mod chaos;
 mod cli;
@@ -48,7 +48,7 @@ use std::{cell::RefCell, future::Future, rc::Rc, time::Duration};
 use ferret::sim::{LocalBoxFuture, MachineId, SimPlatform, World, WorldConfig};
 use warren::platform::NodeId;
 
-/// A world whose observations nobody reads.
+/// Creates a world that discards observations.
 fn world(config: WorldConfig) -> World {
     World::new(config, Rc::new(|_, _, _| {}))
 }
@@ -62,7 +62,7 @@ fn machine<F: Future<Output = ()> + 'static>(
     world.add_machine(name, NodeId(0), move |platform| -> LocalBoxFuture<'static, ()> { Box::pin(main(platform)) })
 }
 
-/// What a process tells the test.
+/// A shared list in which a simulated process records values for the test.
 struct Seen<T>(Rc<RefCell<Vec<T>>>);
 
 impl<T> Clone for Seen<T> {

@@ -1,4 +1,4 @@
-//! The manual against the program: its links, what it quotes, and whether it names what there is.
+//! Checks the manual against the program: links, quoted output, and coverage of all keys and names.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use ferret::{
 };
 use serde_json::Value;
 
-/// Every page, by its path in the tree.
+/// Returns the text of every manual page, keyed by its path in the repository.
 pub fn pages() -> BTreeMap<PathBuf, String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace");
     let folders = ["", ".github", "broker", "harness", "reports", "scenarios"].map(|folder| root.join(folder));
@@ -35,7 +35,7 @@ fn page<'a>(pages: &'a BTreeMap<PathBuf, String>, path: &str) -> &'a str {
     pages.get(Path::new(path)).unwrap_or_else(|| panic!("there is no {path}"))
 }
 
-/// What a heading is called in links, as GitHub has it.
+/// Returns GitHub's link anchor for a heading.
 fn anchor(heading: &str) -> String {
     let kept = heading.trim().to_lowercase();
     kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).collect::<String>().replace(' ', "-")
@@ -64,7 +64,7 @@ fn every_link_of_the_manual_leads_somewhere() {
             }
         }
     }
-    assert!(links > 20, "these are not all links: {links}");
+    assert!(links > 20, "too few links found: {links}");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn the_manual_quotes_traces_that_runs_have() {
     assert!(!quoted.is_empty() && quoted.iter().all(|hash| known.contains(hash)), "{quoted:?} {known:?}");
 }
 
-/// The keys of all tables of a file's schema but those of a timeline's steps, which `ferret faults` lists.
+/// Returns all keys in a schema, except those of timeline steps, which `ferret faults` documents.
 fn keys(schema: &Value) -> BTreeSet<&str> {
     let steps = schema["$defs"]["StepTable"].to_string();
     let is_of_steps = |name: &str| name == "StepTable" || steps.contains(&format!("#/$defs/{name}\""));
@@ -95,7 +95,7 @@ fn the_manual_has_every_key_and_name_of_scenarios_and_policies() {
     let names = Invariant::ALL.map(Invariant::name).into_iter().chain(Sometimes::ALL.map(Sometimes::name));
     let of_scenarios = keys(scenario.as_value()).into_iter().chain(names).chain(Metric::ALL.map(Metric::name));
     let of_scenarios: Vec<&str> = of_scenarios.collect();
-    assert!(of_scenarios.len() > 80, "these are not all: {of_scenarios:?}");
+    assert!(of_scenarios.len() > 80, "too few names found: {of_scenarios:?}");
     for (path, names) in [
         ("scenarios/README.md", of_scenarios),
         ("scenarios/ci/README.md", keys(policy.as_value()).into_iter().collect()),

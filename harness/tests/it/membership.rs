@@ -1,4 +1,4 @@
-//! What an operator's steps do to the members of a queue, and what mistakes in them look like.
+//! Tests for operator steps that change leadership or membership, and for their validation errors.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use super::play::{SECOND, began, ended, leader, parse};
 
 const ORDERS: GroupId = GroupId(2);
 
-/// A cluster of four and a spare, a queue whose group has `size` voters, and `steps`.
+/// Returns a scenario with four nodes and a spare, a queue with `size` voters, and the timeline `steps`.
 fn text(size: u64, steps: &str) -> String {
     format!(
         r#"
@@ -54,14 +54,14 @@ fn passed(output: &RunOutput) {
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }
 
-/// The steps of that kind, each of which must have changed something.
+/// Returns the first fault of `kind`, asserting that it had an effect whose description starts with `effect`.
 fn bitten<'a>(output: &'a RunOutput, kind: &str, effect: &str) -> &'a FaultRecord {
     let fault = output.record.faults.iter().find(|fault| fault.kind == kind).expect("there is such a step");
     assert!(fault.bit && fault.effect.starts_with(effect), "{fault:?}");
     fault
 }
 
-/// By whom each node counts at that time.
+/// Returns the distinct voter lists that the nodes have for `orders` at time `at`.
 fn voters(output: &RunOutput, at: u64) -> BTreeSet<Vec<NodeId>> {
     let mut counted = std::collections::BTreeMap::new();
     for event in output.history.events.iter().take_while(|event| event.at.0 <= at) {
@@ -81,9 +81,12 @@ fn a_transfer_makes_the_named_follower_the_leader() {
     let fault = bitten(&output, "transfer-leader", "changed 1 leader; ");
     let (before, after) = (leader(&output, began(fault)), leader(&output, ended(fault)));
     assert_ne!(before, after);
-    assert!(fault.description.starts_with(&format!("let {after} (follower of orders) lead orders")), "{fault:?}");
-    assert!(fault.effect.ends_with(&format!("{before} led, {after} leads")), "{fault:?}");
-    assert!(ended(fault) - began(fault) < SECOND, "nobody had to wait for an election timeout");
+    assert!(
+        fault.description.starts_with(&format!("make {after} (follower of orders) the leader of orders")),
+        "{fault:?}"
+    );
+    assert!(fault.effect.ends_with(&format!("the leader changed from {before} to {after}")), "{fault:?}");
+    assert!(ended(fault) - began(fault) < SECOND, "a transfer needs no election timeout");
     passed(&output);
 }
 
@@ -93,7 +96,7 @@ fn a_queue_grows_by_a_learner_on_every_replica() {
     let fault = bitten(&output, "grow", "changed 1 group; ");
     let before = voters(&output, began(fault));
     assert!(before.len() == 1 && before.first().is_some_and(|voters| voters.len() == 3), "{before:?}");
-    assert!(fault.effect.ends_with("voted, n1, n2, n3, n4 vote"), "{fault:?}");
+    assert!(fault.effect.ends_with(" to n1, n2, n3, n4"), "{fault:?}");
     assert_eq!(voters(&output, ended(fault) + SECOND), BTreeSet::from([[1, 2, 3, 4].map(NodeId).to_vec()]));
     passed(&output);
 }
@@ -105,7 +108,7 @@ fn a_queue_that_shrinks_by_its_leader_gets_another_one_first() {
     let (before, after) = (leader(&output, began(fault)), leader(&output, ended(fault)));
     assert_ne!(before, after);
     let voters = voters(&output, ended(fault) + SECOND);
-    let [left] = &voters.iter().collect::<Vec<_>>()[..] else { panic!("all count by the same voters: {voters:?}") };
+    let [left] = &voters.iter().collect::<Vec<_>>()[..] else { panic!("the nodes disagree on the voters: {voters:?}") };
     assert_eq!(left.len(), 2);
     assert!(!left.iter().any(|node| node.to_string() == before), "{before} does not vote any more: {left:?}");
     passed(&output);
@@ -148,7 +151,7 @@ fn a_cut_off_voter_can_still_be_taken_out_and_the_rest_decides() {
     passed(&output);
 }
 
-/// The members that count in the metadata at the end, by the nodes that still tell.
+/// Returns the most recently observed voters and learners of the metadata group.
 fn cluster(output: &RunOutput) -> [Vec<NodeId>; 2] {
     let newest = output.history.events.iter().rev().find_map(|event| match &event.kind {
         EventKind::Observed {
@@ -157,15 +160,15 @@ fn cluster(output: &RunOutput) -> [Vec<NodeId>; 2] {
         } => Some([voters.to_vec(), learners.to_vec()]),
         _ => None,
     });
-    newest.expect("somebody counts")
+    newest.expect("a node reported the membership")
 }
 
 #[test]
 fn a_spare_joins_the_metadata_as_a_voter_and_the_queue_as_a_learner() {
     let output = play(3, r#"{ at = "1s", add-member = { node = "spare" } }"#);
     let fault = bitten(&output, "add-member", "changed 1 cluster; ");
-    assert_eq!(fault.description, "let n5 join the cluster");
-    assert!(fault.effect.ends_with("n1, n2, n3, n4 were the cluster, n1, n2, n3, n4, n5 are"), "{fault:?}");
+    assert_eq!(fault.description, "add n5 to the cluster");
+    assert!(fault.effect.ends_with("the members changed from n1, n2, n3, n4 to n1, n2, n3, n4, n5"), "{fault:?}");
     assert_eq!(cluster(&output), [[1, 2, 3, 4, 5].map(NodeId).to_vec(), Vec::new()]);
     let follows = output.history.events.iter().any(|event| {
         matches!(&event.kind, EventKind::Observed {
@@ -221,7 +224,7 @@ fn a_leader_that_leaves_is_replaced_by_a_learner_and_ends_and_what_it_held_comes
 
 #[test]
 fn an_errand_under_way_when_the_load_stops_is_still_told() {
-    // The answer takes some round trips.
+    // The reply takes several round trips, so it arrives after the load stops at 4 s.
     let output = play(3, r#"{ at = "3998ms", remove-member = { node = "n4" } }"#);
     let fault = bitten(&output, "remove-member", "changed 1 cluster; ");
     let stopped = output.history.events.iter().find(|event| event.kind == EventKind::LoadStopped).expect("it ends");
@@ -260,7 +263,7 @@ fn mistakes_in_an_operators_steps_are_told() {
         (r#"grow = { queue = "order", node = "n1" }"#, "unknown queue `order`", Some("did you mean `orders`?")),
         (
             r#"transfer-leader = { queue = "orders", to = "all" }"#,
-            "an operator asks for one node at a time",
+            "this action requires a single node",
             Some("name one node, such as `one-follower:Q`, `one-learner:Q`, `any` or `n1`"),
         ),
         (r#"shrink = { queue = "orders", node = "n9" }"#, "unknown node `n9`", None),
@@ -272,11 +275,11 @@ fn mistakes_in_an_operators_steps_are_told() {
         (r#"grow = { queue = "orders" }"#, "`grow` lacks `node`", None),
         (
             r#"transfer-leader = { queue = "orders", to = "n1" }, for = "1s""#,
-            "`transfer-leader` has its own end",
+            "`transfer-leader` does not accept `for`",
             Some("leave `for` out"),
         ),
         (r#"add-member = { node = "n1" }"#, "only a spare can join", Some("name a spare, such as `spare` or `n5`")),
-        (r#"remove-member = { node = "minority" }"#, "an operator asks for one node at a time", None),
+        (r#"remove-member = { node = "minority" }"#, "this action requires a single node", None),
         (r#"transfer-leder = { queue = "orders", to = "n1" }"#, "unknown key `transfer-leder`", None),
     ] {
         let text = text(3, &format!(r#"{{ at = "1s", {step} }}"#));
@@ -303,7 +306,7 @@ fn planted_bugs_of_membership_are_caught_and_their_weather_alone_is_not_reported
         ("turnover", &["removed-keeps-held"][..]),
     ] {
         let path = format!("../scenarios/hunt/{weather}.toml");
-        let file = std::fs::read_to_string(&path).expect("the weather is there");
+        let file = std::fs::read_to_string(&path).expect("the scenario file exists");
         let scenario = Scenario::parse(&path, &file).expect("it is valid");
         let violated = |sabotage: Option<Sabotage>, seed| {
             let options = RunOptions { sabotage, ..RunOptions::default() };

@@ -1,4 +1,4 @@
-//! What the faults do that worsen links, machines and clients without taking them away; and the list of all faults.
+//! Tests for faults that degrade links, disks, clocks and clients, and for the fault catalogue.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use warren::platform::NodeId;
 
 use super::play::{Play, SECOND, began, confirms, downs, ended, fault, leader, parse, reconnected};
 
-/// The one fault, which must have done something that begins so.
+/// Returns the run's only fault, asserting that it had an effect and that its texts start with `description` and
+/// `effect`.
 fn bitten<'a>(output: &'a RunOutput, description: &str, effect: &str) -> &'a FaultRecord {
     let (fault, ..) = fault(output);
     assert!(fault.description.starts_with(description), "{fault:?}");
@@ -42,7 +43,7 @@ timeline = {{ steps = [{steps}] }}
 #[test]
 fn every_action_of_the_format_is_listed_with_an_example_of_it() {
     for listed in CATALOGUE {
-        // A restart needs something to undo.
+        // Kill a node first, because a `restart` step is valid only if a node is down.
         let steps = format!(r#"{{ at = "1s", kill = {{ node = "n1" }} }}, {}"#, listed.example);
         assert_eq!(parse(&scenario_of(&steps)).steps[1].action.kind(), listed.kind);
     }
@@ -59,21 +60,24 @@ fn every_action_of_the_format_is_listed_with_an_example_of_it() {
 #[test]
 fn mistakes_in_these_steps_are_told() {
     for (step, message) in [
-        (r#"partition = { ring = "all", isolate = "n1" }"#, "a partition has either `isolate`, `halves`, `bridge` or"),
+        (
+            r#"partition = { ring = "all", isolate = "n1" }"#,
+            "a partition needs exactly one of `isolate`, `halves`, `bridge` or",
+        ),
         (r#"loss = { from = "n1", to = "n2", share = 1.5 }"#, "`share` is out of range"),
         (r#"loss = { from = "n1", share = 0.5 }"#, "`loss` lacks `to`"),
-        (r#"bandwidth = { from = "n1", to = "n2", rate = "0B" }"#, "this must be one size"),
+        (r#"bandwidth = { from = "n1", to = "n2", rate = "0B" }"#, "expected a single positive size"),
         (r#"flap = { isolate = "n1", period = "0s" }"#, "this duration is out of range"),
-        (r#"clock-jump = { node = "n1" }"#, "a clock jump has either `forward` or `back`"),
-        (r#"clock-jump = { node = "n1", back = "1s", forward = "1s" }"#, "a clock jump has either `forward` or `back`"),
+        (r#"clock-jump = { node = "n1" }"#, "a clock jump needs exactly one of `forward` or `back`"),
+        (
+            r#"clock-jump = { node = "n1", back = "1s", forward = "1s" }"#,
+            "a clock jump needs exactly one of `forward` or `back`",
+        ),
         (r#"churn = { client = "pubs", every = "1s" }"#, "unknown client `pubs`"),
         (r#"ignore-flow = { client = "con" }"#, "`con` does not publish"),
         (r#"channel-close = { client = "pub" }"#, "`channel-close` lacks `every`"),
-        (
-            r#"channel-close = { client = "pub", every = "1s", how = "rude" }"#,
-            "unknown way for a channel to end `rude`",
-        ),
-        (r#"bit-rot = { node = "n1" }, for = "1s""#, "`bit-rot` has its own end"),
+        (r#"channel-close = { client = "pub", every = "1s", how = "rude" }"#, "unknown channel close mode `rude`"),
+        (r#"bit-rot = { node = "n1" }, for = "1s""#, "`bit-rot` does not accept `for`"),
         (r#"disk-error = { node = "n1", what = "sink" }"#, "unknown kind of disk error `sink`"),
         (r#"rolling-restat = { node = "n1" }"#, "unknown key `rolling-restat`"),
     ] {
@@ -83,7 +87,7 @@ fn mistakes_in_these_steps_are_told() {
     }
     let ring = scenario_of(r#"{ at = "1s", partition = { ring = "all" } }"#).replace("nodes = 4", "nodes = 3");
     let problems = ferret::scenario::Scenario::parse("play.toml", &ring).expect_err("a ring of three");
-    assert_eq!(problems[0].message, "a ring has four nodes at least");
+    assert_eq!(problems[0].message, "a ring needs at least four nodes");
 }
 
 #[test]
@@ -102,8 +106,8 @@ fn lost_doubled_and_overtaken_packets_harm_nobody() {
         (r#"{ at = "1s", loss = { from = "all", to = "all", share = 0.1 }, for = "2s" }"#, "lose 10 % of ", "lost "),
         (
             r#"{ at = "1s", duplicate = { from = "all", to = "all", share = 0.25 }, for = "2s" }"#,
-            "double 25 % of ",
-            "doubled ",
+            "duplicate 25 % of ",
+            "duplicated ",
         ),
         (
             r#"{ at = "1s", reorder = { from = "all", to = "n1", share = 0.3, delay = "20ms" }, for = "2s" }"#,
@@ -121,7 +125,7 @@ fn lost_doubled_and_overtaken_packets_harm_nobody() {
 fn a_narrow_link_squeezes_packets() {
     let step = r#"{ at = "1s", bandwidth = { from = "all", to = "all", rate = "20KiB" }, for = "2s" }"#;
     let output = Play::of(step).run();
-    bitten(&output, "narrow n1, n2, n3 (all nodes) → ", "squeezed ");
+    bitten(&output, "limit n1, n2, n3 (all nodes) → ", "throttled ");
     passed(&output);
 }
 
@@ -133,7 +137,7 @@ fn a_node_in_a_black_hole_is_lost_to_clients_too() {
         ..Play::of(r#"{ at = "1s", black-hole = { node = "n1" }, for = "2500ms" }"#)
     };
     let output = play.run();
-    let fault = bitten(&output, "swallow all to and from n1 for 2.5s", "dropped ");
+    let fault = bitten(&output, "drop all packets to and from n1 for 2.5s", "dropped ");
     assert_eq!(confirms(&output, "alone", began(fault) + SECOND / 50, ended(fault)), 0);
     assert!(confirms(&output, "many", began(fault) + 2 * SECOND, ended(fault)) > 5);
 }
@@ -141,7 +145,7 @@ fn a_node_in_a_black_hole_is_lost_to_clients_too() {
 #[test]
 fn a_flapping_node_is_cut_half_of_the_time() {
     let output = Play::of(r#"{ at = "1s", flap = { isolate = "n1", period = "400ms" }, for = "2s" }"#).run();
-    bitten(&output, "cut n1 off and on, 200ms each, for 2s", "dropped ");
+    bitten(&output, "alternately isolate and reconnect n1, 200ms each, for 2s", "dropped ");
     passed(&output);
 }
 
@@ -155,7 +159,7 @@ fn a_bridge_hears_both_halves_and_they_do_not_hear_each_other() {
 fn a_ring_of_five_leaves_everybody_a_majority_and_cuts_the_rest() {
     let text = Play::of(r#"{ at = "1s", partition = { ring = "all" }, for = "2s" }"#).text();
     let output = super::play::run(&parse(&text.replace("nodes = 3", "nodes = 5")), 1);
-    bitten(&output, "let each node hear only its neighbours on a ring for 2s", "dropped ");
+    bitten(&output, "partition the nodes into a ring of overlapping majorities for 2s", "dropped ");
 }
 
 #[test]
@@ -198,7 +202,10 @@ fn nodes_that_are_told_to_stop_leave_nobody_without_an_answer() {
             EventKind::PublishOutcome { message, outcome: PublishOutcome::Unknown } => {
                 let waited = event.at.0 - published[&message].0;
                 // The network takes up to 3 ms.
-                assert!(waited < SECOND / 200, "sent before the node's farewell came, not {waited} ns earlier");
+                assert!(
+                    waited < SECOND / 200,
+                    "sent before the node's connection.close arrived, not {waited} ns earlier"
+                );
             }
             _ => {}
         }
@@ -229,7 +236,7 @@ fn a_disk_that_is_empty_already_is_not_wiped_again() {
 #[test]
 fn a_leader_with_a_slow_processor_delays_its_polls() {
     let output = Play::of(r#"{ at = "1s", slow-cpu = { node = "all", poll = "1ms" }, for = "2s" }"#).run();
-    bitten(&output, "slow the processor of n1, n2, n3 (all nodes) to 1ms a step for 2s", "delayed ");
+    bitten(&output, "slow the CPU of n1, n2, n3 (all nodes) to 1ms per poll for 2s", "delayed ");
     passed(&output);
 }
 
@@ -261,7 +268,7 @@ fn a_read_error_meets_a_node_that_starts() {
 #[test]
 fn rot_and_misdirection_are_counted() {
     let output = Play::of(r#"{ at = "2s", bit-rot = { node = "n3", bits = 2 } }"#).run();
-    bitten(&output, "rot 2 bits of n3", "flipped 2 bits");
+    bitten(&output, "flip 2 bits on the disk of n3", "flipped 2 bits");
     let output = Play::of(r#"{ at = "1s", misdirect = { node = "n3", writes = 2 }, for = "2s" }"#).run();
     bitten(&output, "misdirect 2 writes of n3 for 2s", "misdirected 2 sectors");
 }
@@ -313,7 +320,7 @@ fn a_node_with_a_wrong_clock_rate_reads_it() {
         (r#"{ at = "1s", clock-freeze = { node = "n1" }, for = "1s" }"#, "stop the clocks of n1"),
     ] {
         let output = Play::of(step).run();
-        bitten(&output, description, "falsified ");
+        bitten(&output, description, "skewed ");
         passed(&output);
     }
 }
@@ -325,7 +332,7 @@ fn the_history_tells_which_node_could_not_count_the_time() {
         (r#"{ at = "1s", clock-freeze = { node = "n1" }, for = "1s" }"#, true),
         (r#"{ at = "1s", clock-drift = { node = "n1", rate = 0.2 }, for = "1s" }"#, true),
         (r#"{ at = "1s", slow-cpu = { node = "n1", poll = "5ms" }, for = "1s" }"#, true),
-        // What no bound of a checker notices.
+        // These drift rates cannot make a node miss a checker's time bound, so no `Slowed` event is recorded.
         (r#"{ at = "1s", clock-drift = { node = "n1", rate = 0.9 }, for = "1s" }"#, false),
         (r#"{ at = "1s", clock-drift = { node = "n1", rate = 1.5 }, for = "1s" }"#, false),
     ] {
@@ -354,7 +361,7 @@ fn a_wall_clock_that_jumps_or_stands_still_is_read_and_harms_nobody() {
     ] {
         let output = Play::of(step).run();
         let (fault, ..) = fault(&output);
-        assert!(fault.bit && fault.effect.starts_with("falsified "), "{fault:?}");
+        assert!(fault.bit && fault.effect.starts_with("skewed "), "{fault:?}");
         assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
     }
 }
@@ -362,7 +369,7 @@ fn a_wall_clock_that_jumps_or_stands_still_is_read_and_harms_nobody() {
 #[test]
 fn slow_consumers_take_less_and_lose_nothing() {
     let output = Play::of(r#"{ at = "1s", slow-consumer = { client = "con", poll = "50ms" }, for = "2s" }"#).run();
-    bitten(&output, "slow the con clients to 50ms a step for 2s", "delayed ");
+    bitten(&output, "slow the con clients to 50ms per poll for 2s", "delayed ");
     passed(&output);
 }
 

@@ -1,4 +1,4 @@
-//! Planted bugs on the command line: runs that must notice theirs, and hunts.
+//! Command-line tests for planted bugs: `ferret run --sabotage` and `ferret hunt`.
 
 use ferret::cli::exit;
 use ferret_reports::Verdict;
@@ -18,7 +18,7 @@ fn a_run_with_each_scenarios_own_bug_must_catch_them_all() {
     let files: Vec<(&str, &str)> = files.iter().map(|(file, text)| (*file, text.as_str())).collect();
     let call = ferret("run", &files, &[&MATCHING[..], &["--seed", "1"]].concat(), &caught);
     assert_eq!((call.code, call.err.as_str()), (100, ""));
-    // Of two seeds, only one tells.
+    // Only one of the two seeds detects the bug.
     let call = ferret("run", &files, &[&MATCHING[..], &["--seeds", "1..2"]].concat(), &caught);
     assert_eq!(call.code, 104, "{}", call.out);
     for told in [
@@ -108,10 +108,10 @@ fn a_miss_is_a_hole_only_after_many_seeds_and_no_control_is_no_silent_one() {
         ferret("hunt", &[("a.toml", &named("first"))], &all, &Script::default()).out
     };
     let few = hunt(&["--seeds", "3", "--no-control"]);
-    assert!(few.contains("control: none was asked for"), "{few}");
-    assert!(few.contains("not caught within 3 seeds: forget-vote\n  more seeds may do (--seeds 200)"), "{few}");
+    assert!(few.contains("control: skipped"), "{few}");
+    assert!(few.contains("not caught within 3 seeds: forget-vote\n  try more seeds (--seeds 200)"), "{few}");
     let many = hunt(&["--seeds", "200"]);
-    assert!(many.contains("control: 200 runs") && many.contains("\n  a hole in the checkers"), "{many}");
+    assert!(many.contains("control: 200 runs") && many.contains("\n  this is a gap in the checkers"), "{many}");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn a_bug_of_determinism_has_each_seed_run_twice_and_is_caught_by_the_first_diffe
         let options = ["--only", "unseeded-election", "--seeds", "3", "--message-format", "json", "--no-control"];
         let call = ferret("hunt", &[("a.toml", &named("first"))], &options, &script);
         let seeds = script.ran.into_inner().expect("no thread panicked");
-        let told = call.out.lines().next().expect("the bug is told of");
+        let told = call.out.lines().next().expect("the bug is reported");
         (call.code, serde_json::from_str::<serde_json::Value>(told).expect("it is an object"), seeds)
     };
     let (code, told, seeds) = hunt(true);

@@ -1,4 +1,4 @@
-//! Whole runs of a small cluster under a small load, for tests of what faults do and of what a run concludes.
+//! A fixture that simulates a small cluster under light load, for tests of faults and verdicts.
 
 use std::sync::atomic::AtomicBool;
 
@@ -12,7 +12,7 @@ use ferret_reports::{ConnectionSpan, FaultRecord};
 
 pub const SECOND: u64 = 1_000_000_000;
 
-/// A scenario in pieces; what is not set here is the same in all.
+/// The variable parts of a test scenario. The rest is fixed: three nodes and one queue, `orders`.
 pub struct Play {
     /// Lines under `[run]`.
     pub run: &'static str,
@@ -84,7 +84,7 @@ pub fn run(scenario: &Scenario, seed: u64) -> RunOutput {
     run::run(scenario, seed, &RunOptions::default(), &AtomicBool::new(false), &Progress::default())
 }
 
-/// The one fault of the run, which must have begun and ended.
+/// Returns the run's only fault with its start and end time. Panics unless the fault has started and ended.
 pub fn fault(output: &RunOutput) -> (&FaultRecord, u64, u64) {
     let [fault] = &output.record.faults[..] else { panic!("the timeline has one step: {:?}", output.record.faults) };
     (fault, began(fault), ended(fault))
@@ -98,7 +98,7 @@ pub fn ended(fault: &FaultRecord) -> u64 {
     fault.ended_ns.expect("the fault has ended")
 }
 
-/// Confirms that `client` got between two times, in nanoseconds.
+/// Counts the confirms received in `from..to` (nanoseconds) by clients whose name starts with `client`.
 pub fn confirms(output: &RunOutput, client: &str, from: u64, to: u64) -> usize {
     let of = |name: &str| name.starts_with(client);
     let within = |at: Nanos| (from..to).contains(&at.0);
@@ -113,7 +113,7 @@ pub fn confirms(output: &RunOutput, client: &str, from: u64, to: u64) -> usize {
         .count()
 }
 
-/// The names of the load's clients that were connected through `node` at that time.
+/// Returns the names of the workload clients connected to `node` at time `at`.
 pub fn connected(output: &RunOutput, node: &str, at: u64) -> Vec<String> {
     let lanes = output.record.timeline.clients.iter().filter(|lane| {
         let here =
@@ -123,21 +123,21 @@ pub fn connected(output: &RunOutput, node: &str, at: u64) -> Vec<String> {
     lanes.map(|lane| lane.name.clone()).collect()
 }
 
-/// The names of the load's clients that connected anew between two times.
+/// Returns the names of the workload clients that opened a connection in `from..to`.
 pub fn reconnected(output: &RunOutput, from: u64, to: u64) -> Vec<String> {
     let lanes = output.record.timeline.clients.iter();
     let anew = lanes.filter(|lane| lane.connections.iter().any(|span| (from..to).contains(&span.from_ns)));
     anew.map(|lane| lane.name.clone()).collect()
 }
 
-/// Who led the queue at that time, by the newest term.
+/// Returns the leader of `orders` with the highest term at time `at`.
 pub fn leader(output: &RunOutput, at: u64) -> &str {
     let spans = output.record.timeline.leaders.iter();
     let leading = spans.filter(|span| span.group == "orders" && span.from_ns <= at);
-    &leading.max_by_key(|span| span.term).expect("somebody led the queue by then").node
+    &leading.max_by_key(|span| span.term).expect("the queue had a leader by then").node
 }
 
-/// The times in which a node did not run, as (from, to, how).
+/// Returns the intervals in which `node` was down, as `(from, to, cause)`.
 pub fn downs<'a>(output: &'a RunOutput, node: &str) -> Vec<(u64, u64, &'a str)> {
     let spans = output.record.timeline.down.iter().filter(|span| span.node == node);
     spans.map(|span| (span.from_ns, span.to_ns.expect("every node is up at the end"), span.how.as_str())).collect()

@@ -1,4 +1,4 @@
-//! What faults do to publishers: channels that end behind open publishes, and publishers that do not hold back.
+//! Tests for publisher faults: closing channels with unconfirmed publishes, and ignoring flow control.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ fn passed(output: &RunOutput) {
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?} {:?}", output.record.reasons, output.record.faults);
 }
 
-/// Why the publishers' channels ended while the fault was under way.
+/// Returns the close reasons of the channels lost during the run's only fault.
 fn ends(output: &RunOutput) -> Vec<&str> {
     let (fault, ..) = fault(output);
     let ends = output.history.events.iter().filter(|event| (began(fault)..=ended(fault)).contains(&event.at.0));
@@ -27,7 +27,7 @@ fn ends(output: &RunOutput) -> Vec<&str> {
     reasons.collect()
 }
 
-/// From which sockets the first publisher's channels came, one for each channel.
+/// Returns the client socket address of each channel that pub-1 opened.
 fn sockets(output: &RunOutput) -> Vec<&str> {
     let opened = output.history.events.iter().filter_map(|event| match &event.kind {
         EventKind::Observed { observation: Observation::ChannelOpened { client, .. }, .. } => Some(client.as_str()),
@@ -66,7 +66,10 @@ fn of_two_faults_that_end_the_same_channels_side_by_side_the_second_is_told_that
     let output = Play::of(step).run();
     let [first, second] = &output.record.faults[..] else { panic!("two steps") };
     assert_eq!(first.effect, "ended 15 channels");
-    assert_eq!((second.bit, second.effect.as_str()), (false, "nothing: another fault did the same all the while"));
+    assert_eq!(
+        (second.bit, second.effect.as_str()),
+        (false, "nothing: another fault masked it for its whole duration")
+    );
 }
 
 #[test]
@@ -79,12 +82,12 @@ fn a_channel_that_the_broker_closes_takes_the_publishes_behind_with_it_and_comes
     };
     let output = play.run();
     let (fault, ..) = fault(&output);
-    assert_eq!(fault.description, "have the channels of the pub clients closed every 400ms for 2s");
+    assert_eq!(fault.description, "cause channel errors on the pub clients every 400ms for 2s");
     assert!(fault.bit && fault.effect.starts_with("ended "), "{fault:?}");
     let ends = ends(&output);
     assert!(!ends.is_empty() && ends.iter().all(|reason| reason.starts_with("channel closed: 404 ")), "{ends:?}");
     assert_eq!(sockets(&output).iter().collect::<BTreeSet<_>>().len(), 1);
-    // What was sent before the mistake is kept, whether confirmed or not; what was sent behind it is dropped.
+    // The broker keeps publishes sent before the channel error, confirmed or not, and drops those sent after it.
     let (mut unknown, mut seen) = (BTreeSet::new(), BTreeSet::new());
     for event in &output.history.events {
         match &event.kind {
@@ -102,7 +105,7 @@ fn a_message_that_breaks_off_costs_its_connection_and_reaches_nobody() {
     let step = r#"{ at = "1s", channel-close = { client = "pub", every = "400ms", how = "half" }, for = "2s" }"#;
     let output = Play::of(step).run();
     let (fault, ..) = fault(&output);
-    assert_eq!(fault.description, "break off messages of the pub clients every 400ms for 2s");
+    assert_eq!(fault.description, "truncate messages of the pub clients every 400ms for 2s");
     assert!(fault.bit && fault.effect.starts_with("ended "), "{fault:?}");
     let ends = ends(&output);
     assert!(!ends.is_empty() && ends.iter().all(|reason| reason.starts_with("connection closed: 505 ")), "{ends:?}");
@@ -118,7 +121,8 @@ fn a_channel_that_counts_on_from_the_one_before_it_is_found_out() {
     assert_eq!(verdict(&output, Invariant::ConfirmProtocol), InvariantVerdict::Violated);
 }
 
-/// One publisher that is quicker than the disks, which stall; the broker stops it at so many bytes.
+/// Returns a scenario with one fast publisher that allows `window` unconfirmed publishes. The broker blocks it at a
+/// backlog of 64 KiB.
 fn behind(steps: &'static str, window: &str) -> Scenario {
     let play = Play {
         run: "duration = \"4s\"",
@@ -131,7 +135,7 @@ fn behind(steps: &'static str, window: &str) -> Scenario {
     parse(&text.replace("rate = 1000", &format!("rate = 1000\nin-flight = {window}")))
 }
 
-/// How many publishes were made in the second in which no disk synced.
+/// Counts the publishes made during the disk stall.
 fn published_meanwhile(output: &RunOutput) -> usize {
     let stall = &output.record.faults[0];
     let meanwhile = output.history.events.iter().filter(|event| (began(stall)..ended(stall)).contains(&event.at.0));
@@ -149,9 +153,9 @@ fn a_publisher_holds_back_when_the_broker_asks_it_to_and_goes_on_if_it_ignores_t
     assert!((30..100).contains(&meanwhile), "64 KiB and what was under way, not {meanwhile} messages");
     passed(&obedient);
     let ignorant = run(&behind(STALL_AND_FLOOD, "100000"), 1);
-    assert!(published_meanwhile(&ignorant) > 900, "a thousand a second, whatever it was told");
+    assert!(published_meanwhile(&ignorant) > 900, "a thousand a second, despite flow control");
     let fault = &ignorant.record.faults[1];
-    assert_eq!(fault.description, "let the pub clients send without holding back for 1s");
+    assert_eq!(fault.description, "make the pub clients ignore backpressure for 1s");
     assert!(fault.bit && fault.effect.starts_with("forced 9"), "{fault:?}");
     passed(&ignorant);
 }
@@ -169,7 +173,7 @@ fn a_publisher_that_ignores_flow_ignores_its_own_window_too() {
 fn a_publisher_that_need_not_hold_back_has_nothing_to_ignore() {
     let output = run(&behind(r#"{ at = "1s", ignore-flow = { client = "pub" }, for = "1s" }"#, "100000"), 1);
     let (fault, ..) = fault(&output);
-    assert_eq!((fault.bit, fault.effect.as_str()), (false, "nothing: no such client had to hold back"));
+    assert_eq!((fault.bit, fault.effect.as_str()), (false, "nothing: no client of the group was under backpressure"));
     assert_eq!(output.record.verdict, Verdict::Vacuous);
 }
 

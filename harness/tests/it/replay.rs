@@ -1,5 +1,5 @@
-//! What `ferret replay` says of a reproducer, and `ferret shrink` of what it cannot shrink, with a script in the place
-//! of the simulation. Only a run that passes shows that something is mended.
+//! Tests the messages of `ferret replay` and `ferret shrink`, with a fake simulator. Only a passing run counts as
+//! evidence of a fix.
 
 use ferret::{
     cli::{Interrupt, exit},
@@ -12,7 +12,7 @@ use crate::{
     workspace::{Said, Workspace},
 };
 
-/// A reproducer of `violates`, with seed 1, from an earlier build.
+/// Returns a reproducer for the invariant `violates`, with seed 1, recorded by an earlier build.
 fn repro(violates: &str) -> String {
     named("small") + &format!("[repro]\nviolates = \"{violates}\"\ntrace = \"00000000deadbeef\"\nbuild = \"before\"\n")
 }
@@ -42,7 +42,7 @@ fn in_another_build_only_a_run_that_passes_is_mended() {
     ] {
         let said = replay(&repro(violates), &[], &ends_with(verdict));
         assert_eq!(said.code, code, "{verdict:?}: {}", said.out);
-        let told = format!("{violates} is not shown, but the run is no pass: {word}");
+        let told = format!("{violates} was not reproduced, but the run did not pass: {word}");
         assert!(said.out.contains(&told) && !said.out.contains("any more"), "{}", said.out);
     }
 }
@@ -57,7 +57,7 @@ fn a_run_that_did_not_come_to_the_time_that_was_asked_for_is_not_told_as_stopped
     let said = replay(&repro("durability"), &until, &interrupted);
     assert_eq!(said.code, exit::INCOMPLETE, "{}", said.out);
     assert!(said.out.contains("interrupted at 0.000 s; nothing is judged"), "{}", said.out);
-    // The script's runs end at 0 s by themselves.
+    // Fake runs finish at 0 s, before the `--until` time.
     let said = replay(&repro("no-confirmed-loss"), &until, &ends_with(Verdict::Violated));
     assert_eq!(said.code, 100, "it has come to its end, and is judged: {}", said.out);
     assert!(!said.out.contains("stopped at"), "{}", said.out);
@@ -110,7 +110,7 @@ fn what_is_no_reproducer_is_not_written_over() {
     let script = Script { bad: Some((1, Verdict::Violated)), ..Script::default() };
     let said = workspace.ferret(&["shrink", "@a.toml", "--budget", "1", "--out", "@a.toml"], &script);
     assert_eq!((said.code, workspace.read("a.toml")), (exit::USAGE, before));
-    assert!(said.err.contains("a.toml exists and is no reproducer"), "{}", said.err);
+    assert!(said.err.contains("a.toml exists and is not a reproducer"), "{}", said.err);
 }
 
 #[test]
@@ -178,15 +178,15 @@ fn what_an_edited_reproducer_shows_is_no_mend() {
     let still = "the file was edited since it was written: another trace, but no-confirmed-loss is still violated";
     assert_eq!((code, told.as_str()), (100, still));
     let (code, told) = replay(&edited, &Script::default());
-    let mend = "no-confirmed-loss is not violated, which proves no fix; if the edit is meant, take `text-hash` out of";
+    let mend = "no-confirmed-loss is not violated, but this does not prove a fix; if the edit is intended, remove `text-hash` from";
     assert!(code == 104 && told.contains(mend), "{told}");
     let older: Vec<&str> = edited.lines().filter(|line| !line.starts_with("text-hash")).collect();
     let (code, told) = replay(&older.join("\n"), &Script::default());
     assert!(code == 103 && told.starts_with("not deterministic, or the file was edited: "), "{told}");
     let nameless: Vec<&str> = older.iter().copied().filter(|line| !line.starts_with("build")).collect();
     let (code, told) = replay(&nameless.join("\n"), &Script::default());
-    assert!(code == 104 && told.starts_with("nobody knows whether the code has changed since"), "{told}");
-    assert!(told.contains("no-confirmed-loss is not violated, which proves no fix"), "{told}");
+    assert!(code == 104 && told.starts_with("the code may have changed since"), "{told}");
+    assert!(told.contains("no-confirmed-loss is not violated, but this does not prove a fix"), "{told}");
     let (code, told) = replay(&nameless.join("\n"), &violated());
     assert!(code == 100 && told.starts_with("reproduced to the byte: "), "{told}");
 }

@@ -1,4 +1,4 @@
-//! Shrinking and replaying, with the real simulation.
+//! Tests for shrinking and replaying, with the real simulator.
 
 use std::{
     ffi::OsString,
@@ -45,10 +45,10 @@ steps = [
 invariants = ["prefetch"]
 "#;
 
-/// What a change of leader takes to show in a trace.
+/// A step that kills the leader, so that an election appears in the trace.
 const KILL: &str = r#"{ at = "1s", kill = { node = "leader:orders" }, for = "500ms" },"#;
 
-/// The exit code and what was printed.
+/// Runs `ferret ARGS` in-process and returns the exit code and the combined stdout and stderr.
 pub fn ferret(args: &[&str]) -> (u8, String) {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let code = {
@@ -75,7 +75,7 @@ impl Folder {
         self.folder.path().join(name)
     }
 
-    /// `name`, with `from` replaced.
+    /// Copies the file `name`, replacing the line that starts with `from` by `to`. Returns the path of the copy.
     fn edited(&self, name: &str, from: &str, to: &str) -> PathBuf {
         let text = fs::read_to_string(self.path(name)).expect("it is there");
         let line = text.lines().find(|line| line.starts_with(from)).expect("it has the line");
@@ -126,7 +126,7 @@ fn a_failing_seed_is_shrunk_to_a_concrete_scenario_that_replays_to_the_byte() {
     assert!(told.contains("prefetch is not violated any more"), "{told}");
 
     let (_, told) = ferret(&["replay", text(&repro), "--node", "n1", "--log", "--until", "500ms"]);
-    assert!(told.contains("n1        runs, with session "), "{told}");
+    assert!(told.contains("n1        is running as incarnation "), "{told}");
     assert!(told.contains("INFO  clients are accepted once this node has caught up"), "{told}");
     assert!(!told.lines().any(|line| line.contains(" s  n2 ")), "only the node that was named: {told}");
     assert!(told.ends_with("stopped at 0.500 s, as asked; nothing is judged\n"), "{told}");
@@ -144,10 +144,10 @@ fn a_seed_that_does_not_fail_leaves_nothing_to_shrink_and_no_file() {
     assert!(!repro.exists());
     let (code, told) = ferret(&["replay", text(&file)]);
     assert_eq!(code, exit::USAGE);
-    assert!(told.contains("is no reproducer (it has no [repro])"), "{told}");
+    assert!(told.contains("is not a reproducer (it has no [repro])"), "{told}");
 }
 
-/// When each fault began and whom it hit, by time; and the trace hash.
+/// The start time and nodes of each fault, sorted by time, and the trace hash.
 type Shown = (Vec<(Option<u64>, Vec<String>)>, String);
 
 fn concrete_and_drawn(text: &str, seed: u64) -> [Shown; 2] {
@@ -179,7 +179,7 @@ fn the_concrete_timeline_of_a_seed_gives_the_trace_of_the_seed() {
 
 #[test]
 fn a_step_that_waited_begins_at_the_same_tick_and_hits_the_same_node_once_it_is_concrete() {
-    // The faults are numbered anew, in order of time, which is another trace of the same run.
+    // The concrete scenario renumbers the faults in time order, so the trace hash differs and is not compared.
     let [(concrete, _), (drawn, _)] = concrete_and_drawn(SCENARIO, 2);
     assert_eq!(concrete, drawn);
 }
@@ -190,7 +190,7 @@ fn a_broker_that_draws_from_the_systems_entropy_is_not_deterministic_and_its_fir
     let text = SCENARIO.replace("steps = [", &format!("steps = [\n  {KILL}"));
     fs::write(folder.path("greedy.toml"), text).expect("a scenario is written");
     let (file, out) = (folder.path("greedy.toml"), folder.path("out"));
-    // Two runs may draw the same by chance; ten pairs of them hardly do.
+    // Two runs may match by chance, but ten pairs are very unlikely to.
     let options = ["run", &file.to_string_lossy(), "--seeds", "1..10", "--out", &out.to_string_lossy()];
     let options = options.map(str::to_owned);
     let twice = |more: &[&str]| {

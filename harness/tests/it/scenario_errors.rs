@@ -1,4 +1,4 @@
-//! What a mistake in a scenario file looks like, one snapshot per kind of mistake.
+//! Snapshot tests of scenario validation errors, one for each kind of error.
 
 use ferret::{
     cli::{Style, render_problem},
@@ -35,7 +35,7 @@ steps = [
 invariants = ["all"]
 "#;
 
-/// All messages about the valid scenario with `good` replaced by `bad`.
+/// Returns the rendered errors for `VALID` with `good` replaced by `bad`.
 fn broken(good: &str, bad: &str) -> String {
     assert!(VALID.contains(good), "the valid scenario has no {good:?}");
     messages(&VALID.replacen(good, bad, 1))
@@ -219,5 +219,5 @@ fn no_size_is_suggested_that_would_be_refused_in_turn() {
 #[test]
 fn less_memory_than_a_real_node_accepts_is_refused() {
     let told = broken("nodes = 3", "nodes = 3\nmemory = \"1023KiB\"");
-    assert!(told.contains("1MiB is the least"), "{told}");
+    assert!(told.contains("must be at least 1MiB"), "{told}");
 }

@@ -1,4 +1,4 @@
-//! `ferret serve` over a real socket, with a store that the real `ferret run` wrote from a script's runs.
+//! Tests `ferret serve` over a real socket, with a result store that `ferret run` wrote using the fake simulator.
 
 use std::{
     ffi::OsString,
@@ -20,7 +20,8 @@ use crate::cli::{Script, named};
 const OLD: &str = "20260419-142501-1f3c";
 const NEW: &str = "20260420-080000-aaaa";
 
-/// A store with a passing call of one scenario, and a failing one of two; and a secret beside it.
+/// Creates a store with a passing sweep of one scenario and a failing sweep of two. A secret file outside the store is
+/// reachable through symlinks.
 fn store() -> TempDir {
     let folder = tempfile::tempdir().expect("a folder for the test");
     let root = folder.path().join("store");
@@ -119,7 +120,7 @@ fn serve(store: &Path, listen: &str) -> Command {
     command
 }
 
-/// The exit code, and what is said of a mistake.
+/// Runs a `ferret serve` that is expected to fail, and returns its exit code and stderr.
 fn mistake(store: &Path, listen: &str) -> (Option<i32>, String) {
     let done = serve(store, listen).output().expect("it runs");
     (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
@@ -133,7 +134,7 @@ fn calls_are_listed_newest_first_with_what_failed_and_links_to_the_reports() {
     let (new, old) = (list.body.find(NEW).expect("the new one"), list.body.find(OLD).expect("the old one"));
     assert!(new < old);
     for part in
-        ["2 calls", "2 of 4 runs failed", "--sabotage forget-vote", "no-confirmed-loss violated", "seeds 1 to 2"]
+        ["2 invocations", "2 of 4 runs failed", "--sabotage forget-vote", "no-confirmed-loss violated", "seeds 1 to 2"]
     {
         assert!(list.body.contains(part), "{part} in {}", list.body);
     }
@@ -142,7 +143,7 @@ fn calls_are_listed_newest_first_with_what_failed_and_links_to_the_reports() {
     let page = server.get(&report);
     assert_eq!(page.status, 200);
     assert!(page.body.starts_with("<!doctype html>") && page.head.contains("content-type: text/html; charset=utf-8"));
-    assert_eq!(list.body.matches("<li class=call>").count(), 2, "a link is no call of its own");
+    assert_eq!(list.body.matches("<li class=\"call\">").count(), 2, "a symlink is not listed as a sweep");
     assert_eq!(server.interrupt(), Some(0));
 }
 
@@ -162,7 +163,7 @@ fn the_list_is_filtered_by_text_verdict_and_tag() {
     let server = Server::of(store());
     let shown = |query: &str| {
         let body = server.get(query).body;
-        let list = body.split("<ol class=calls>").nth(1).unwrap_or_default().to_owned();
+        let list = body.split("<ol class=\"calls\">").nth(1).unwrap_or_default().to_owned();
         (list.contains(OLD), list.contains(NEW))
     };
     assert_eq!(shown("/?text=calm"), (true, true));
@@ -189,7 +190,7 @@ fn two_calls_are_compared_run_by_run_and_two_runs_event_by_event() {
     let runs = server.get(&pair);
     assert_eq!(runs.status, 200);
     assert!(runs.body.contains("The histories are equal"), "{}", runs.body);
-    assert!(runs.body.contains("planted: forget-vote") && runs.body.contains("<th scope=row>no-confirmed-loss"));
+    assert!(runs.body.contains("planted: forget-vote") && runs.body.contains("<th scope=\"row\">no-confirmed-loss"));
     assert_eq!(server.get(&encoded).body, runs.body);
     for wrong in ["/compare", "/compare?a=x&b=y", &format!("/compare?a={OLD}&b={NEW}/calm/seed-1")] {
         assert_eq!(server.get(wrong).status, 404, "{wrong}");
@@ -236,7 +237,7 @@ fn a_scenario_is_shown_over_all_calls() {
     assert_eq!(page.status, 200);
     assert!(page.body.contains("3 of 4 runs pass."), "{}", page.body);
     assert_eq!(page.body.matches("<figure>").count(), 4, "no chart of recovery, which none has measured");
-    // Four runs in each chart, the two with a planted bug as rings.
+    // Each chart shows four runs. The two with a planted bug are drawn as rings.
     assert_eq!(page.body.matches("<circle class=\"n0\"").count(), 3);
     assert_eq!(page.body.matches("<circle class=\"n0 planted\"").count(), 3);
     assert_eq!(server.get("/scenario?name=nobody").status, 404);
@@ -255,7 +256,7 @@ fn a_damaged_call_is_no_pass_and_no_link_leads_to_a_report_that_is_not_there() {
     assert!(server.get("/?verdict=incomplete").body.contains(&href("")), "what cannot be read is not known to pass");
     assert!(!server.get("/?verdict=pass").body.contains(&href("")));
     let scenario = server.get("/scenario?name=calm").body;
-    assert!(scenario.contains("its report.html is not there"), "{scenario}");
+    assert!(scenario.contains("report.html is missing"), "{scenario}");
     assert!(!scenario.contains(&href("calm/seed-2/")) && !scenario.contains(&href("calm/seed-1/")), "{scenario}");
 }
 
@@ -376,7 +377,7 @@ fn a_page_that_is_a_file_runs_as_a_stranger_to_the_stores_own() {
         policies.flat_map(|policy| policy.split("; ")).find(|rule| rule.starts_with("sandbox")).map(str::to_owned)
     };
     for file in ["report.html", "foreign.html", "summary.md", "calm/seed-1/run.json"] {
-        let rule = boxed(&format!("/files/{OLD}/{file}")).unwrap_or_else(|| panic!("{file} is not boxed"));
+        let rule = boxed(&format!("/files/{OLD}/{file}")).unwrap_or_else(|| panic!("{file} is not sandboxed"));
         assert!(rule.contains("allow-scripts") && !rule.contains("allow-same-origin"), "{file}: {rule}");
     }
     for own in ["/", "/scenario?name=calm", &format!("/compare?a={OLD}&b={NEW}")] {
@@ -414,7 +415,7 @@ fn names_that_look_like_markup_stay_text() {
 fn ctrl_c_ends_it_although_no_more_connections_can_be_taken() {
     let folder = store();
     let root = folder.path().join("store");
-    // As many descriptors as it needs to start, and a few more.
+    // Limit file descriptors to a few more than the server needs to start.
     let mut limited = Command::new("sh");
     limited.args(["-c", "ulimit -n 16; exec \"$0\" serve \"$1\" --listen 127.0.0.1:0", env!("CARGO_BIN_EXE_ferret")]);
     limited.arg(root);
@@ -424,7 +425,7 @@ fn ctrl_c_ends_it_although_no_more_connections_can_be_taken() {
     while open() < 16 {
         std::thread::yield_now();
     }
-    #[expect(clippy::disallowed_methods, reason = "a real process, which must end before this test loses its patience")]
+    #[expect(clippy::disallowed_methods, reason = "the timeout for a real process needs the real clock")]
     let begun = Instant::now();
     let mut server = server;
     let sent = Command::new("kill").args(["-INT", &server.child.id().to_string()]).status().expect("kill runs");
@@ -433,7 +434,7 @@ fn ctrl_c_ends_it_although_no_more_connections_can_be_taken() {
     while ended.is_none() && begun.elapsed() < Duration::from_secs(20) {
         ended = server.child.try_wait().expect("it can be asked");
     }
-    assert_eq!(ended.map(|status| status.code()), Some(Some(0)), "it is deaf");
+    assert_eq!(ended.map(|status| status.code()), Some(Some(0)), "the server ignored SIGINT");
     drop(streams);
 }
 

@@ -1,11 +1,12 @@
-//! How long queues were without service, in whole runs: each queue is judged by itself.
+//! Tests that downtime and recovery time are measured separately for each queue.
 
 use ferret::{run::RunOutput, scenario::Scenario};
 use ferret_reports::{Verdict, lock_overlaps, render_junit, render_markdown};
 
 use super::play;
 
-/// Two queues on five nodes; both followers of the first are killed, which leaves the second its majority.
+/// Returns a five-node scenario with a three-voter and a five-voter queue. Killing both followers of the first leaves
+/// the second with a majority.
 fn one_queue_down(duration: &str, steps: &str, threshold: &str) -> Scenario {
     play::parse(&format!(
         r#"
@@ -44,7 +45,7 @@ fn crossed(output: &RunOutput) -> &str {
     let record = &output.record;
     assert_eq!(record.verdict, Verdict::Threshold, "{:?}", record.reasons);
     let [reason] = &record.reasons[..] else { panic!("one limit was crossed: {:?}", record.reasons) };
-    // Whoever reads a summary is told the same.
+    // The Markdown and JUnit reports must name the queue too.
     for rendered in [
         render_markdown(std::slice::from_ref(record), &Default::default(), record.verdict),
         render_junit(std::slice::from_ref(record), &Default::default()),
@@ -66,7 +67,8 @@ fn a_queue_without_a_majority_is_not_hidden_by_one_that_has_its() {
 
 #[test]
 fn a_queue_that_had_not_recovered_when_the_load_ended_crosses_any_limit() {
-    // A fault without effect on it ends while the queue is down; all faults end with the load.
+    // The latency fault ends while the queue is down, which starts the recovery timer. The kill lasts until the load
+    // stops.
     let steps = r#"{ at = "3s", kill = { node = "followers:small" }, for = "60s" },
                    { at = "4s", latency = { from = "all", to = "all", add = "1ms" }, for = "1s", may-miss = true }"#;
     let output = play::run(&one_queue_down("9s", steps, r#""recovery.max" = "< 20s""#), 1);

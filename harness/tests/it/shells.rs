@@ -1,4 +1,4 @@
-//! Completions and manual pages are made, and shells and `man` take them, where there are such.
+//! Tests that shell completions and man pages are generated, and that the installed shells and formatters accept them.
 
 use std::{
     ffi::OsString,
@@ -9,7 +9,7 @@ use std::{
 
 use ferret::cli::{self, Interrupt, Simulation, Streams, Style};
 
-/// What the command line prints.
+/// Runs `ferret ARGS` in-process, asserts success and returns stdout.
 fn ferret(args: &[&str]) -> String {
     let (mut out, mut err) = (Vec::new(), Vec::new());
     let code = {
@@ -22,7 +22,7 @@ fn ferret(args: &[&str]) -> String {
     String::from_utf8(out).expect("it is text")
 }
 
-/// `None` if there is no such program here.
+/// Runs `command` and returns its output, or `None` if the program is not installed.
 fn tool(command: &mut Command) -> Option<Output> {
     match command.output() {
         Ok(output) => Some(output),
@@ -103,7 +103,7 @@ fn is_well_formed(page: &Path) {
     if let Some(checked) = tool(Command::new("mandoc").args(["-T", "lint", "-W", "error"]).arg(page)) {
         assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stdout));
     }
-    // A minimal system has a `man` that only says that there are no manuals.
+    // Use groff directly, because `man` is only a stub on minimal systems.
     let groff = Command::new("groff").args(["-Kutf8", "-man", "-ww", "-z", "-Tutf8"]).arg(page).output();
     if let Ok(checked) = groff {
         assert_silent(&checked);

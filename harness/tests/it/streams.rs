@@ -1,4 +1,4 @@
-//! What both ends of a simulated stream see, row by row of the design's table.
+//! Tests the behavior of a simulated TCP stream at both ends, under each kind of failure.
 
 mod weather;
 
@@ -22,18 +22,19 @@ async fn accept_all<F: Future<Output = ()> + 'static>(
     }
 }
 
-/// Sends numbered words to b for ever, one each interval; both ends tell what they see.
+/// A fixture in which machine a sends consecutive numbers to machine b at a fixed interval. Both ends record their
+/// errors.
 struct Ticker {
     world: World,
     a: MachineId,
     b: MachineId,
-    /// Words that b received, with the time.
+    /// The numbers that b received, with their arrival times.
     received: Seen<(u64, Duration)>,
     failed_at_a: Seen<(ErrorKind, Duration)>,
     failed_at_b: Seen<(ErrorKind, Duration)>,
 }
 
-/// `interval` zero: a sends one word and then only waits.
+/// Starts a [`Ticker`]. If `interval` is zero, a sends one number and then blocks on a read.
 fn ticker(config: WorldConfig, interval: Duration) -> Ticker {
     let world = world(config);
     let (received, failed_at_a, failed_at_b) = (Seen::new(), Seen::new(), Seen::new());
@@ -103,7 +104,7 @@ fn a_partition_of_200_ms_delays_a_stream_by_one_retransmission_timeout_and_loses
     assert!(ticker.world.packets_dropped(ticker.a, ticker.b) > 0);
     assert!(ticker.received.len() <= before + 1, "nothing crosses a partition");
     heal(&ticker.world, ticker.a, ticker.b);
-    // The second timeout after the cut, doubled once, is the first to find the link whole.
+    // The second retransmission, after one doubling of the timeout, is the first after the heal.
     run(&ticker.world, millis(450));
     assert!(ticker.received.len() >= before + 55, "{} of {before} + 64", ticker.received.len());
     assert_consecutive(&ticker.received);
@@ -152,7 +153,7 @@ fn with_the_way_back_cut_data_still_arrives_until_the_sender_and_then_the_starve
     let (a, b) = (ticker.failed_at_a.last().unwrap(), ticker.failed_at_b.last().unwrap());
     assert_eq!((a.0, b.0), (ErrorKind::TimedOut, ErrorKind::TimedOut));
     assert!((seconds(20)..seconds(30)).contains(&a.1), "{a:?}");
-    assert!(b.1 > a.1, "the starved side hears the retransmissions of the other until that one gives up");
+    assert!(b.1 > a.1, "b receives retransmissions until a times out");
     assert_consecutive(&ticker.received);
 }
 
@@ -202,7 +203,7 @@ fn loss_works_in_one_direction_and_is_counted_apart_from_cuts() {
 
 #[test]
 fn what_an_earlier_life_sent_never_reaches_a_stream_of_the_next() {
-    // Latency long enough that segments of the first life arrive during the second.
+    // The latency is long enough for segments sent before a restart to arrive after it.
     let config = WorldConfig { latency: millis(50)..millis(400), ..WorldConfig::default() };
     let ticker = ticker(config, millis(10));
     for _ in 0..20 {
@@ -213,8 +214,8 @@ fn what_an_earlier_life_sent_never_reaches_a_stream_of_the_next() {
     run(&ticker.world, seconds(5));
     let words: Vec<u64> = ticker.received.all().into_iter().map(|(word, _)| word).collect();
     let lives = words.split(|word| *word == 0).skip(1).collect::<Vec<_>>();
-    assert!(lives.len() >= 15, "{} lives were heard of", lives.len());
-    // Two lives may overlap at the receiver, each with its own stream: each is heard in order.
+    assert!(lives.len() >= 15, "{} streams were received", lives.len());
+    // Streams from before and after a restart may interleave at the receiver, but each must be in order.
     let mut tails: Vec<u64> = Vec::new();
     for word in words {
         match tails.iter_mut().find(|tail| word > 0 && **tail + 1 == word) {
@@ -227,7 +228,7 @@ fn what_an_earlier_life_sent_never_reaches_a_stream_of_the_next() {
     }
 }
 
-/// Sends `length` bytes both ways under `config`, with `disturb` called every 50 ms, until both have arrived whole.
+/// Sends `length` bytes in each direction and asserts that they arrive intact. Calls `disturb` every 50 ms until then.
 fn exchange(config: WorldConfig, length: usize, disturb: impl Fn(&World, MachineId, MachineId)) {
     let world = world(config);
     let pattern = Rc::new((0..length).map(|at| (at * 31 + at / 251) as u8).collect::<Vec<u8>>());
@@ -339,7 +340,7 @@ fn a_restarted_machine_resets_a_stale_stream_at_its_next_segment() {
     assert_eq!(ticker.failed_at_a.last().unwrap().0, ErrorKind::ConnectionReset);
 }
 
-/// Dials `address` from a; what came of it, and how long it took.
+/// Connects from machine a to `address`, expecting failure. Returns the error and the elapsed time.
 fn dial(address: &'static str, prepare: impl Fn(&World, MachineId, MachineId)) -> (ErrorKind, Duration) {
     let world = world(WorldConfig::default());
     let seen = Seen::new();
@@ -410,7 +411,7 @@ fn a_slow_reader_stops_its_writer_with_bounded_memory_and_loses_nothing() {
             std::future::pending().await
         }
     });
-    // Longer than the user timeout: a reader that takes its time is not a dead one.
+    // Wait longer than the TCP user timeout: a slow reader must not be treated as a dead peer.
     run(&world, seconds(60));
     let held: usize = written.all().iter().sum();
     assert!((256 << 10..=512 << 10).contains(&held), "the writer waits after {held} bytes");

@@ -1,11 +1,11 @@
-//! How the sources of all crates are written, as far as neither rustfmt nor clippy looks.
+//! Source style checks for all crates, covering rules that rustfmt and clippy do not enforce.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-/// Rustfmt holds code to this width; it leaves comments alone.
+/// The maximum line width. Rustfmt enforces it for code, but not for comments.
 const WIDTH_MAX: usize = 120;
 
 pub fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
@@ -19,7 +19,7 @@ pub fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// Comments that are too wide, by line.
+/// Returns the line numbers of comments wider than `WIDTH_MAX`.
 fn wide(text: &str) -> Vec<usize> {
     let is_wide = |line: &str| line.trim_start().starts_with("//") && line.chars().count() > WIDTH_MAX;
     text.lines().zip(1..).filter(|(line, _)| is_wide(line)).map(|(_, number)| number).collect()
@@ -36,7 +36,7 @@ fn comments_are_no_wider_than_code() {
             sources(&root.join(crate_).join(part), &mut found);
         }
     }
-    assert!(found.len() > 200, "these are not all sources: {}", found.len());
+    assert!(found.len() > 200, "too few source files found: {}", found.len());
     let named = |path: &PathBuf| {
         let text = fs::read_to_string(path).expect("a source file");
         let shown = path.strip_prefix(root).expect("it is of the workspace").display().to_string();
@@ -46,7 +46,7 @@ fn comments_are_no_wider_than_code() {
     assert!(wide.is_empty(), "wrap these comments at {WIDTH_MAX} columns: {}", wide.join(", "));
 }
 
-/// The paths in the `include_…!` of a source file, as they stand there.
+/// Returns the path arguments of the `include_str!` and `include_bytes!` calls in a source file.
 fn included(text: &str) -> Vec<&str> {
     let calls = text.split("include_").skip(1).filter_map(|rest| rest.split_once("!(\""));
     calls.filter(|(name, _)| matches!(*name, "str" | "bytes")).filter_map(|(_, rest)| rest.split('"').next()).collect()

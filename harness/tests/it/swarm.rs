@@ -1,4 +1,5 @@
-//! Faults that the swarm draws: concrete, legal, different for each seed, and to be had again without it.
+//! Tests that swarm-generated faults are concrete, stay within the fault model, vary by seed, and replay without the
+//! swarm.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +16,7 @@ use ferret_reports::Verdict;
 
 use super::play::{Play, parse, run};
 
-/// Every scenario in the tree.
+/// Parses every scenario in the repository.
 pub(super) fn tree() -> Vec<Scenario> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let mut scenarios = Vec::new();
@@ -88,7 +89,10 @@ fn each_seed_has_a_random_part_of_all_faults_and_together_they_have_all() {
     assert!(drawn.iter().any(|one| kinds(one).len() <= 3), "some seeds have few");
     let counts: BTreeSet<usize> = drawn.iter().map(|one| one.steps.len()).collect();
     assert!(counts.len() > 5, "how many there are varies: {counts:?}");
-    assert!(drawn[0].run.net != drawn[1].run.net && drawn[0].run.disk != drawn[1].run.disk, "so does the weather");
+    assert!(
+        drawn[0].run.net != drawn[1].run.net && drawn[0].run.disk != drawn[1].run.disk,
+        "network and disk settings vary"
+    );
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn synced_data_is_taken_from_one_node_at_most_and_in_a_calm() {
             };
             let over = step.at.max + step.lasts.map_or(Duration::ZERO, |lasts| lasts.max);
             let apart = over <= calm.start || step.at.min >= calm.end;
-            assert!(of_victim || apart, "seed {seed}: {step:?} breaks the calm {calm:?}");
+            assert!(of_victim || apart, "seed {seed}: {step:?} overlaps the quiet period {calm:?}");
         }
     }
     assert!(losses > 50, "it is tried often enough");
@@ -151,10 +155,10 @@ fn the_cluster_changes_by_steps_that_a_correct_one_survives() {
                     _ => {}
                 }
             }
-            // Whether those who join arrive, only the run tells.
+            // A join may fail at run time, so removals must leave two nodes even if no join succeeds.
             assert!(removed == 0 || removed + 2 <= founders, "{}", drawn.text);
             let loses = drawn.steps.iter().any(|step| matches!(step.action, Action::Wipe { .. }));
-            // Who joined before had its place by then.
+            // A wipe is never combined with a removal. It may follow a join, which has completed by then.
             assert!(!loses || removed == 0, "{}", drawn.text);
             (joins, leaves) = (joins + joined.len(), leaves + removed);
         }
@@ -257,10 +261,10 @@ fn a_seed_of_faults_that_may_find_nothing_to_do_has_one_that_always_does_somethi
     let all = [&idle[..], &never_idle].concat();
     let is_sure = |drawn: &Scenario| never_idle.iter().any(|kind| kinds(drawn).contains(kind));
     assert!(drawn(&all).iter().all(is_sure));
-    // A link that is cut for a moment may be quiet just then.
+    // A short partition may drop no packets, so a seed needs a kill or restart, or at least three steps.
     let few = drawn(&[&["partition"], &never_idle[..]].concat());
     assert!(few.iter().all(|drawn| is_sure(drawn) || drawn.steps.len() >= 3));
-    // Any number of faults may find nothing to do while nobody publishes.
+    // If publishing stops early, any number of disk faults may have no effect.
     let long = with_swarm("faults = [\"disk-slow\", \"kill\"]\nintensity = 400", "");
     let all_sure = |text: &str| (0..20).all(|seed| is_sure(&parse(text).drawn_by_swarm(seed)));
     assert!(all_sure(&long.replace("rate = 30", "rate = 30\nuntil = \"1s\"")) && !all_sure(&long));
@@ -269,7 +273,7 @@ fn a_seed_of_faults_that_may_find_nothing_to_do_has_one_that_always_does_somethi
 
 #[test]
 fn a_run_in_which_no_drawn_fault_bites_is_no_pass() {
-    // No queue is behind, so nobody is asked to hold back.
+    // No queue has a backlog, so no publisher is blocked and `ignore-flow` has no effect.
     let output = run(&parse(&with_swarm("faults = [\"ignore-flow\"]", "")), 1);
     assert_eq!(output.record.verdict, Verdict::Vacuous, "{:?}", output.record.faults);
     let reason = &output.record.reasons[0];
@@ -303,7 +307,7 @@ fn a_clock_that_drifts_never_runs_at_the_right_rate() {
         Scenario::parse("drawn.toml", &drawn.text).unwrap_or_else(|problems| panic!("seed {seed}: {problems:?}"));
         nearly_right += usize::from(drawn.text.contains("rate = 1.001"));
     }
-    assert!(nearly_right > 0, "enough seeds to draw what lies beside it");
+    assert!(nearly_right > 0, "some seed draws a rate next to 1");
 }
 
 #[test]
@@ -349,8 +353,8 @@ fn clients_behave_differently_from_seed_to_seed_and_a_file_that_has_a_say_keeps_
         let count = drawn.iter().filter(|drawn| has(drawn)).count();
         assert!((1..50).contains(&count), "{what}: {count} of 60");
     };
-    some("rely on others", |drawn| drawn.publishers.iter().any(|group| !group.declare));
-    some("do not mind", |drawn| drawn.publishers.iter().any(|group| !group.mandatory));
+    some("skip the declare", |drawn| drawn.publishers.iter().any(|group| !group.declare));
+    some("publish without mandatory", |drawn| drawn.publishers.iter().any(|group| !group.mandatory));
     some("use an exchange", |drawn| drawn.publishers.iter().any(|group| group.exchange.is_some()));
     some("have properties", |drawn| drawn.publishers.iter().any(|group| group.properties));
     some("cancel", |drawn| drawn.consumers.iter().any(|group| group.habits.cancel_every.is_some()));

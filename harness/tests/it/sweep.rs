@@ -1,4 +1,4 @@
-//! Many runs: picked, planned, limited, shared out and joined again, with a script in the place of the simulation.
+//! Tests for sweeps of many runs, with a fake simulator: filters, stored seeds, limits, partitions and merging.
 
 use std::{
     ffi::OsString,
@@ -13,7 +13,7 @@ use crate::{
     workspace::{Said, Workspace},
 };
 
-/// Two scenarios: `first` with the tag `gate`, `second`.
+/// Returns a workspace with two scenarios: `first`, tagged `gate`, and `second`.
 fn two() -> Workspace {
     let first = named("first").replace("name = \"first\"", "name = \"first\"\ntags = [\"gate\"]");
     Workspace::new(&[("s/a.toml", &first), ("s/b.toml", &named("second"))])
@@ -23,7 +23,7 @@ fn sweep_of(workspace: &Workspace, folder: &str) -> SweepRecord {
     serde_json::from_str(&workspace.read(&format!("{folder}/sweep.json"))).expect("sweep.json is a record")
 }
 
-/// The runs of `ferret run`, without `--out`'s folder.
+/// Runs `ferret run` on the workspace's scenarios, writing the results to `out`.
 fn run(workspace: &Workspace, out: &str, options: &[&str], script: &Script) -> Said {
     let out = format!("@{out}");
     let args: Vec<&str> = ["run", "@s", "--out", &out].into_iter().chain(options.iter().copied()).collect();
@@ -100,7 +100,7 @@ fn failing_seeds_are_kept_only_when_asked_for_and_then_run_first() {
     );
     insta::assert_snapshot!(workspace.read("s/regressions/a.seeds"));
     let again = run(&workspace, "again", &["--save-failures", "--seeds", "1..3"], &failing());
-    assert_eq!(again.err, "", "what is known is not told again");
+    assert_eq!(again.err, "", "stored seeds are not reported again");
     let script = failing();
     run(&workspace, "out", &["--seeds", "5..5", "--jobs", "1"], &script);
     assert_eq!(order(script), [2, 2, 5, 5]);
@@ -114,7 +114,7 @@ fn seeds_that_cannot_be_kept_hide_nothing_of_the_run() {
     let said = run(&workspace, "out", &["--save-failures"], &script);
     assert_eq!(said.code, 100, "{}", said.err);
     assert!(
-        said.err.starts_with("ferret: failing seeds are not kept: cannot make the folder FOLDER/s/regr"),
+        said.err.starts_with("ferret: failing seeds were not saved: cannot make the folder FOLDER/s/regr"),
         "{}",
         said.err
     );
@@ -183,11 +183,11 @@ fn after_so_many_failures_no_run_is_begun_and_the_failures_decide() {
     let said = run(&two(), "out", &["--max-fail", "2", "--jobs", "1", "--seeds", "1.."], &script);
     assert_eq!(said.code, 99, "{}", said.out);
     assert_eq!(order(script), [1, 1, 1], "the first of a long sweep twice; then the scenarios take turns");
-    assert!(said.out.contains("\nas many failures as asked for\n"), "{}", said.out);
+    assert!(said.out.contains("\nthe failure limit was reached\n"), "{}", said.out);
     assert!(said.out.contains("\n2 runs: 2 threshold crossed, 1 of them run twice"), "{}", said.out);
 }
 
-/// Asks to stop as soon as anything is written.
+/// A writer that triggers an interrupt on the first write.
 struct StopsAtOnce(Interrupt);
 
 impl Write for StopsAtOnce {
@@ -201,7 +201,7 @@ impl Write for StopsAtOnce {
     }
 }
 
-/// One after the other, the results of these runs come faster than progress is shown.
+/// Progress must be shown even when results arrive faster than the progress interval.
 #[test]
 fn progress_is_shown_however_fast_results_come() {
     let workspace = Workspace::new(&[("a.toml", &named("first"))]);
@@ -237,7 +237,7 @@ fn the_runs_that_passed_leave_no_history_if_that_is_wanted() {
     assert!(there("seed-2/run.json") && there("seed-2/history.jsonl.gz") && there("seed-2/report.html"));
 }
 
-/// The four parts of a sweep, and what `merge` says to those that are given.
+/// Runs a sweep in four partitions, then merges those listed in `given`.
 fn merged(workspace: &Workspace, script: &Script, given: &[u32]) -> Said {
     for part in 1..=4 {
         let (out, slice) = (format!("part-{part}"), format!("slice:{part}/4"));
@@ -263,7 +263,7 @@ fn parts_joined_are_what_one_sweep_is() {
     assert_eq!(many.results_hash, one.results_hash);
     assert_eq!((&many.runs, &many.plan, many.slice), (&one.runs, &one.plan, None));
     let vacuous = many.runs.iter().filter(|run| run.verdict == Verdict::Vacuous).count();
-    assert_eq!(vacuous, 2, "what never happened is told of the last seed of each scenario, as in one sweep");
+    assert_eq!(vacuous, 2, "an unmet condition is reported on the last seed of each scenario, as in one sweep");
     for file in ["report.html", "junit.xml", "summary.md", "second/seed-4/history.jsonl.gz"] {
         assert!(workspace.path(&format!("whole/{file}")).exists(), "{file}");
     }
@@ -278,7 +278,7 @@ fn a_part_does_not_judge_what_all_must_show_together() {
     assert_eq!(merged(&workspace, &script, &[1, 2, 3, 4]).code, 104);
 }
 
-/// Files and exit code of a sweep with a bug that it does not notice, and of its two parts joined.
+/// Compares the files and exit code of a sweep that misses a planted bug with those of its two merged partitions.
 #[test]
 fn a_bug_that_is_not_noticed_is_told_in_all_files_and_by_merge_as_by_one_sweep() {
     for (sabotage, runs, part_code, told) in [
@@ -311,7 +311,7 @@ fn a_bug_that_is_not_noticed_is_told_in_all_files_and_by_merge_as_by_one_sweep()
     }
 }
 
-/// With a bug in every run, a violation is what should be: the verdict is of the run that shows none.
+/// With `--sabotage matching`, every run should be violated, so a run without a violation decides the verdict.
 #[test]
 fn of_runs_with_their_own_bug_one_that_shows_nothing_is_the_worst_also_when_merged() {
     let text = named("first").replacen("version = 1", "version = 1\nmatching-sabotage = \"forget-vote\"", 1);
@@ -362,8 +362,8 @@ fn what_is_not_the_whole_is_refused() {
     for (said, because) in [
         (gap, "2 of 10 runs are in no part, the first is first seed 3; there is no slice:3/4"),
         (overlap, "part-2 and FOLDER/part-2 both hold first seed 2"),
-        (build, "compile once, and give all machines the same"),
-        (changed, "the files in FOLDER/part-2 are not those that the sweep left"),
+        (build, "compile once, and use the same binary on all machines"),
+        (changed, "the files in FOLDER/part-2 were modified after the sweep"),
     ] {
         assert_eq!((said.code, said.out.as_str()), (exit::INCOMPLETE, ""), "{}", said.err);
         assert!(said.err.starts_with("ferret: not merged: ") && said.err.contains(because), "{}", said.err);
@@ -381,8 +381,8 @@ fn a_part_that_names_what_it_does_not_have_is_refused() {
     workspace.write("part-1/outside/run.json", "{}");
     for (from, to, because) in [
         ("\"scenario\": 1", "\"scenario\": 7", "has no scenario 7"),
-        ("\"folder\": \"first/seed-1\"", "\"folder\": \"../part-1/first/seed-1\"", "is no folder of its own"),
-        ("\"folder\": \"first/seed-1\"", "\"folder\": \"/first/seed-1\"", "is no folder of its own"),
+        ("\"folder\": \"first/seed-1\"", "\"folder\": \"../part-1/first/seed-1\"", "is not a subfolder of the sweep"),
+        ("\"folder\": \"first/seed-1\"", "\"folder\": \"/first/seed-1\"", "is not a subfolder of the sweep"),
     ] {
         assert!(text.contains(from), "{text}");
         workspace.write("part-1/sweep.json", &text.replace(from, to));
@@ -410,7 +410,7 @@ fn a_part_that_was_copied_without_its_reports_is_not_merged() {
     std::fs::remove_file(workspace.path(&page)).expect("the part has it");
     let merge = |out: &str| workspace.ferret(&["merge", "@part-1", "@part-2", "--out", out], &Script::default());
     let said = merge("@whole");
-    let why = format!("ferret: not merged: FOLDER/{page} is not there: copy the folder as a whole\n");
+    let why = format!("ferret: not merged: FOLDER/{page} is missing: copy the entire folder\n");
     assert_eq!((said.code, said.err), (exit::INCOMPLETE, why));
     assert!(!workspace.path("whole").exists());
     workspace.write(&page, "a page");
@@ -429,8 +429,8 @@ fn a_part_with_anothers_history_or_without_that_of_a_failure_is_not_merged() {
     assert_eq!(merge(&workspace, &[1, 2]).code, 100);
     std::fs::remove_file(&history).expect("it was there");
     let said = merge(&workspace, &[1, 2]);
-    assert!(said.code == exit::INCOMPLETE && said.err.contains("is not there"), "{}", said.err);
+    assert!(said.code == exit::INCOMPLETE && said.err.contains("is missing"), "{}", said.err);
     std::fs::write(&history, "").expect("it is written");
     let said = merge(&workspace, &[1, 2]);
-    assert!(said.code == exit::INCOMPLETE && said.err.contains("is not what its run left"), "{}", said.err);
+    assert!(said.code == exit::INCOMPLETE && said.err.contains("does not match its run"), "{}", said.err);
 }

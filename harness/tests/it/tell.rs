@@ -1,4 +1,4 @@
-//! What `explain` and `diff` tell of runs, with a script in the place of the simulation.
+//! Tests the output of `ferret explain` and `ferret diff`, using scripted histories instead of the simulator.
 
 mod carrier;
 mod exported;
@@ -43,7 +43,7 @@ consumers = [{ name = "con", queue = "orders" }]
 const GROUP: GroupId = GroupId(2);
 const MS: u64 = 1_000_000;
 
-/// Gives the histories that it holds, one per run.
+/// A fake simulator that returns its stored histories in order, one per run.
 struct Script(Mutex<Vec<History>>);
 
 impl Simulate for Script {
@@ -57,7 +57,7 @@ impl Simulate for Script {
         _: &AtomicBool,
         _: &Progress,
     ) -> Simulated<String> {
-        let history = self.0.lock().expect("no test panics with it").remove(0);
+        let history = self.0.lock().expect("the mutex is not poisoned").remove(0);
         let record = judged(scenario, seed, &history);
         Simulated::of(record, history)
     }
@@ -71,7 +71,7 @@ impl Simulate for Script {
     }
 }
 
-/// The record of a run with this history, as the checkers see it.
+/// Runs the checkers on `history` and returns the run record.
 fn judged(scenario: &Scenario, seed: u64, history: &History) -> RunRecord {
     let mut scenario = scenario.clone();
     scenario.path = "told.toml".to_owned();
@@ -117,7 +117,7 @@ impl Tape {
         self.at(ms, EventKind::Observed { node: NodeId(node), observation })
     }
 
-    /// Three nodes, a queue led by n1, a publisher there, a consumer with n2.
+    /// Records the common setup: three nodes, a queue led by n1, a publisher on n1 and a consumer on n2.
     fn begin(&mut self) -> &mut Self {
         for node in 1..=3 {
             self.at(0, EventKind::NodeUp { node: NodeId(node) });
@@ -129,7 +129,8 @@ impl Tape {
         self.at(320, EventKind::Subscribe { channel: ChannelId(1), queue: QueueId(0), prefetch: 50, no_ack: false })
     }
 
-    /// The client opens a channel of its own number at the node, which knows it by another.
+    /// Records that `client` opens a channel on `node`. The channel's id in the history equals `client`; the node
+    /// numbers it `channel`.
     fn open(&mut self, ms: u64, client: u32, node: u64, channel: u64) {
         let from = format!("{}:50000", self.0.clients[client as usize]);
         self.node(ms, node, Observation::ChannelOpened { channel, client: from });
@@ -157,7 +158,7 @@ impl Tape {
         )
     }
 
-    /// As `applied`, of entry 1, and the message goes to the consumer with n2.
+    /// Records that `node` applies entry 1, which enqueues message 1 and assigns it to the consumer on n2.
     fn given(&mut self, ms: u64, node: u64) -> &mut Self {
         let (index, term, owner) = (LogIndex(1), Term(1), NodeId(2));
         self.node(ms, node, Observation::Committed { group: GROUP, index, term });
@@ -182,7 +183,7 @@ fn message(sequence: u64) -> MessageId {
     MessageId { publisher: ClientId(0), sequence, attempt: 1 }
 }
 
-/// A node comes back with a log that ends at this index, of this term.
+/// Returns the observation of a restart with a log that ends at `index` and `term`.
 fn recovered((index, term): (u64, u64)) -> Observation {
     Observation::Recovered(Box::new(RecoveredState {
         group: GROUP,
@@ -194,7 +195,7 @@ fn recovered((index, term): (u64, u64)) -> Observation {
     }))
 }
 
-/// n1 confirms what only its memory holds, and loses power.
+/// Returns a history in which n1 confirms a message before its fsync and then loses power.
 fn loss() -> History {
     let mut tape = Tape::new();
     tape.0.faults = vec!["cut the power of n1 (leader of orders) for 2 s".into()];
@@ -206,14 +207,14 @@ fn loss() -> History {
     tape.at(1_500, EventKind::NodeUp { node: NodeId(2) }).node(1_520, 2, recovered((0, 0)));
     tape.node(2_000, 3, Observation::BecameLeader { group: GROUP, term: Term(2) });
     tape.appended(2_010, 3, 1, 2).appended(2_020, 2, 1, 2);
-    // What n2 has on disk now is the other entry, and no part of the story.
+    // This fsync covers the replacement entry, so it must not appear in the lost message's explanation.
     tape.node(2_030, 2, Observation::Persisted { group: GROUP, last: LogIndex(1) });
     tape.at(3_050, EventKind::FaultEnded { fault: 0 }).at(3_050, EventKind::NodeUp { node: NodeId(1) });
     tape.node(3_080, 1, recovered((0, 0)));
     tape.end()
 }
 
-/// The same publish without a fault: delivered and acked.
+/// Returns a fault-free history in which one message is published, delivered and acked.
 fn delivery() -> History {
     let mut tape = Tape::new();
     tape.begin().publish(1_000, 1).appended(1_002, 1, 1, 1).appended(1_004, 2, 1, 1).appended(1_005, 3, 1, 1);
@@ -229,7 +230,7 @@ fn delivery() -> History {
     tape.end()
 }
 
-/// Runs of the given histories, and what the command line then says.
+/// A temporary directory of runs made from given histories, on which tests run commands.
 struct Told {
     folder: TempDir,
 }
@@ -289,7 +290,7 @@ fn the_life_of_any_message_is_told() {
     let never = "ferret: pub-1 never published pub-1/9; its last is pub-1/1\n";
     assert_eq!(refused("pub-1/9"), (exit::USAGE, never.to_owned()));
     assert_eq!(refused("con-1/1").1, "ferret: con-1 published nothing\n");
-    assert!(refused("417").1.starts_with("ferret: `417` is no message: write PUBLISHER/NUMBER"));
+    assert!(refused("417").1.starts_with("ferret: `417` is not a message name: write PUBLISHER/NUMBER"));
 }
 
 #[test]
@@ -316,13 +317,19 @@ fn what_a_queue_gave_up_was_settled_by_no_client() {
         story(Reason::Rejected, Some(2_040)),
         story(Reason::Rejected, None),
     );
-    assert!(dropped.contains("orders gave it up at 2.000 s because it had been put back too often."), "{dropped}");
+    assert!(
+        dropped.contains("orders dropped or dead-lettered it at 2.000 s because it had reached the delivery limit."),
+        "{dropped}"
+    );
     for told in [&moved, &stuck] {
-        assert!(told.contains("orders gave it up at 2.000 s because a client had rejected it."), "{told}");
+        assert!(
+            told.contains("orders dropped or dead-lettered it at 2.000 s because a client had rejected it."),
+            "{told}"
+        );
     }
-    assert!(!dropped.contains("settle committed") && !dropped.contains("dead letters"), "{dropped}");
-    assert!(moved.contains("It was where dead letters go at 2.040 s."), "{moved}");
-    assert!(stuck.contains("It never arrived where dead letters go."), "{stuck}");
+    assert!(!dropped.contains("settle committed") && !dropped.contains("dead-letter queue"), "{dropped}");
+    assert!(moved.contains("It reached the dead-letter queue at 2.040 s."), "{moved}");
+    assert!(stuck.contains("It never reached the dead-letter queue."), "{stuck}");
 }
 
 #[test]
@@ -344,8 +351,7 @@ fn the_last_message_of_the_publisher_in_the_witness_is_told_of_and_no_others() {
     let (_, told) = Told::of(vec![tape.end()]).call("explain", &["run-1"], &[]);
     let told = told.replace('\n', " ");
     assert!(told.contains("tag 398"), "{told}");
-    let last =
-        "The witness names no message; the last one of its publisher's that was confirmed until then was pub-1/1.";
+    let last = "The witness names no message; the last one confirmed to its publisher by then was pub-1/1.";
     assert!(told.contains(last) && !told.contains("con-1/1 was published"), "{told}");
 }
 
@@ -386,7 +392,7 @@ fn two_runs_are_told_apart_by_their_first_different_event_and_their_figures() {
     assert_eq!(code, exit::PASS, "{told}");
     insta::assert_snapshot!(told);
     let (_, same) = runs.call("diff", &["run-1", "run-1"], &[]);
-    assert!(same.contains("the histories are equal: 36 events\nno figure moved\n"), "{same}");
+    assert!(same.contains("the histories are equal: 36 events\nno metric changed\n"), "{same}");
 }
 
 #[test]
@@ -417,7 +423,7 @@ fn each_invariant_of_a_record_says_what_it_promises() {
     let record = judged(&scenario, 1, &delivery());
     assert!(record.invariants.len() > 10);
     for result in &record.invariants {
-        let invariant = Invariant::from_name(&result.name).expect("it has a name of ours");
+        let invariant = Invariant::from_name(&result.name).expect("a known invariant");
         assert_eq!(result.promise, invariant.describe());
     }
 }
@@ -439,9 +445,9 @@ fn a_history_of_another_run_or_not_whole_is_not_told() {
     let (code, said) = told(&format!("{short}\n"));
     assert!(code == exit::USAGE && said.contains("it has 35 of 36 events"), "{said}");
     let (code, said) = told(&text.replacen("\"trace_hash\":\"", "\"trace_hash\":\"5", 1));
-    assert!(code == exit::USAGE && said.contains("it is of trace 5"), "{said}");
+    assert!(code == exit::USAGE && said.contains("its trace hash is 5"), "{said}");
     let (_, said) = told(&text.replacen("\"trace_hash\"", "\"earlier\"", 1).replacen("\"events\"", "\"older\"", 1));
-    assert!(said.contains("pub-1/1 was published"), "what an earlier version left is told: {said}");
+    assert!(said.contains("pub-1/1 was published"), "an older history format is accepted: {said}");
 }
 
 #[test]
@@ -451,7 +457,7 @@ fn a_folder_without_a_run_is_refused() {
     assert_eq!(code, exit::USAGE);
     assert_eq!(
         told,
-        "ferret: DIR/. has no run.json, nor has any folder below it: name a folder that `ferret run` left\n"
+        "ferret: DIR/. has no run.json, nor has any folder below it: name a folder that `ferret run` wrote\n"
     );
     let (code, told) = runs.call("diff", &["nowhere", "nowhere"], &[]);
     assert_eq!(code, exit::USAGE);
@@ -463,7 +469,7 @@ fn a_file_that_is_no_record_is_not_taken_for_one_of_another_version() {
     let runs = Told::of(vec![loss()]);
     let place = "run-1/told/seed-1/run.json";
     let file = runs.folder.path().join(place);
-    let mend = "name a folder that `ferret run` left, or the run.json in it\n";
+    let mend = "name a folder that `ferret run` wrote, or the run.json in it\n";
     let explained = |text: &str| {
         fs::write(&file, text).expect("it is written");
         runs.call("explain", &[place], &[])
@@ -473,12 +479,12 @@ fn a_file_that_is_no_record_is_not_taken_for_one_of_another_version() {
         ("[1]", ""),
         ("{", " (or it is damaged: EOF while parsing an object at line 1 column 1)"),
     ] {
-        assert_eq!(explained(text), (exit::USAGE, format!("ferret: DIR/{place} is no record of a run{why}: {mend}")));
+        assert_eq!(explained(text), (exit::USAGE, format!("ferret: DIR/{place} is not a run record{why}: {mend}")));
     }
     let (_, told) = explained(r#"{"version": 1, "trace_hash": "0123"}"#);
     assert!(told.starts_with(&format!("ferret: DIR/{place} was written by another version of Ferret: ")), "{told}");
     let told = runs.call("explain", &["told.toml"], &[]);
-    assert_eq!(told, (exit::USAGE, format!("ferret: DIR/told.toml is no record of a run: {mend}")));
+    assert_eq!(told, (exit::USAGE, format!("ferret: DIR/told.toml is not a run record: {mend}")));
 }
 
 #[test]
@@ -494,7 +500,10 @@ fn the_worst_of_several_runs_is_explained_and_a_diff_wants_one() {
     );
     let violated = |run: &RunRecord| run.invariants.iter().any(|one| one.verdict == InvariantVerdict::Violated);
     let record = fs::read(runs.folder.path().join("run-1/told/seed-1/run.json")).expect("the run left its record");
-    assert!(!violated(&serde_json::from_slice(&record).expect("it is a record")), "its twin is well");
+    assert!(
+        !violated(&serde_json::from_slice(&record).expect("it is a record")),
+        "the fault-free run has no violation"
+    );
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! When steps begin that wait for something, or that are done again and again.
+//! Tests the start times of triggered and repeated timeline steps.
 
 use ferret::history::{Event, EventKind, PublishOutcome, Settle};
 use ferret_reports::Verdict;
@@ -6,9 +6,9 @@ use warren::platform::Observation;
 
 use super::play::{Play, SECOND, began, downs, fault};
 
-/// When the so-manieth event of this kind happened, in nanoseconds.
+/// Returns the time in nanoseconds of the `count`-th event that matches `of`, counting from 1.
 fn nth(events: &[Event], count: usize, of: impl Fn(&EventKind) -> bool) -> u64 {
-    events.iter().filter(|event| of(&event.kind)).nth(count - 1).expect("there are so many").at.0
+    events.iter().filter(|event| of(&event.kind)).nth(count - 1).expect("enough events match").at.0
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_step_begins_when_the_leader_has_changed_and_some_time_after() {
     assert!(changed > began(kill), "the leader was killed first");
     let due = changed + 3 * SECOND / 10;
     assert!((due..due + SECOND / 100).contains(&began(reset)), "{reset:?}, changed at {changed}");
-    assert!(reset.description.ends_with(", once orders had another leader"), "{reset:?}");
+    assert!(reset.description.ends_with(", once orders had a new leader"), "{reset:?}");
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
 }
 
@@ -89,7 +89,7 @@ fn a_step_begins_when_a_log_is_cut_and_when_a_snapshot_arrives() {
     };
     let faults = &output.record.faults;
     let by_step = |step: u32| began(faults.iter().find(|fault| fault.step == step).expect("each step has a record"));
-    // The group of the cluster's own names is never that long.
+    // The metadata log never grows long enough to be compacted, so these events belong to the queue.
     let cut = observed(|observation| matches!(observation, Observation::Compacted { .. }));
     let installed = observed(|observation| matches!(observation, Observation::SnapshotInstalled { .. }));
     assert!((cut..cut + SECOND / 50).contains(&by_step(2)), "{faults:?}");
@@ -102,14 +102,15 @@ fn a_trigger_that_never_comes_is_a_fault_without_effect() {
     let record = never(r#"{ after = { confirmed = 100000 }, pause = { node = "n1" }, for = "1s" }"#);
     assert_eq!(record.verdict, Verdict::Vacuous);
     let effect = &record.faults[0].effect;
-    assert!(effect.starts_with("its trigger never came: ") && effect.ends_with(" of 100000 messages were confirmed"));
+    assert!(effect.starts_with("its trigger never fired: ") && effect.ends_with(" of 100000 messages were confirmed"));
     assert!(!record.faults[0].bit && record.faults[0].began_ns.is_none());
     let record = never(r#"{ when = "leader-changed:orders", pause = { node = "n1" }, for = "1s" }"#);
     assert_eq!(record.verdict, Verdict::Vacuous);
-    let expected = "step 1 (pause, line 25) had no effect: its trigger never came: the leader of orders did not change";
+    let expected =
+        "step 1 (pause, line 25) had no effect: its trigger never fired: the leader of orders did not change";
     assert_eq!(record.reasons, [expected]);
     let record = never(r#"{ when = "restarted:any", kill = { node = "n1" }, for = "1s", may-miss = true }"#);
-    assert_eq!(record.faults[0].effect, "its trigger never came: no node was restarted");
+    assert_eq!(record.faults[0].effect, "its trigger never fired: no node was restarted");
     assert_eq!(record.verdict, Verdict::Pass, "{:?}", record.reasons);
 }
 
@@ -125,7 +126,7 @@ fn a_repeated_step_leaves_one_record_for_each_time() {
     assert!(faults.iter().all(|fault| fault.bit), "{faults:?}");
     assert_eq!(downs(&output, "n2").len(), 3);
     assert_eq!(output.record.verdict, Verdict::Pass, "{:?}", output.record.reasons);
-    // One that does nothing fails the run, whatever the others did.
+    // A single repetition without effect fails the run.
     let step = r#"{ at = "500ms", every = "200ms", count = 2, kill = { node = "n2" }, for = "1s" }"#;
     let output = Play::of(step).run();
     assert_eq!(output.record.verdict, Verdict::Vacuous, "{:?}", output.record.faults);

@@ -1,4 +1,4 @@
-//! Findings about built-in clients, in `ferret run` and `ferret check`.
+//! Tests the warnings about risky queue and built-in client settings in `ferret run` and `ferret check`.
 
 use std::{fs, process::Command, sync::atomic::AtomicBool};
 
@@ -14,7 +14,8 @@ use crate::cli::{Script, ferret};
 
 const HEAD: &str = "version = 1\nname = 's'\nrun = { duration = '2s', liveness = '2s' }\ncluster.nodes = 1\n";
 
-/// Five messages for the queue `q`, with extra keys for `q`, for a second queue `dead`, and for a consumer of `q`.
+/// Returns a scenario that publishes five messages to `q`. The arguments are extra TOML keys for `q`, for a second
+/// queue `dead`, and for a consumer of `q`.
 fn scenario(queue: &str, dead: &str, consumer: Option<&str>) -> String {
     let consumer = consumer.map(|keys| format!("[[consumers]]\nname = 'con'\nqueue = 'q'\n{keys}")).unwrap_or_default();
     format!(
@@ -48,7 +49,7 @@ fn a_setting_that_loses_messages_is_a_warning_unless_the_scenario_makes_it_fail(
         let [warning] = warned.warnings().collect::<Vec<_>>()[..] else { panic!("not one warning: {text}") };
         assert_eq!((warned.verdict, warning.name.as_str()), (Verdict::Pass, name), "{:?}", warned.reasons);
         assert!(warning.warning_text().contains(said), "{warning:?}");
-        // This run forgets events as a long one does.
+        // This run prunes its history, as a long run does.
         let failed = simulate(&format!("{text}findings.{name} = 'fail'"), Some(20));
         assert_eq!((failed.verdict, &failed.trace_hash), (Verdict::Violated, &warned.trace_hash), "{text}");
         assert_eq!(failed.violated().next().unwrap().explanation, warning.explanation);

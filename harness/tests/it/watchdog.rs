@@ -1,4 +1,4 @@
-//! A simulation whose time stands still is given up, with the task that held it up; any other runs to its end.
+//! Tests that the watchdog aborts a simulation only if virtual time stops advancing, and names the stuck task.
 
 use std::{
     hint,
@@ -15,7 +15,8 @@ use warren::platform::Platform;
 
 use crate::{machine, millis, run, seconds, world};
 
-/// Runs a machine `a` that, after a virtual second, goes round a loop while `stuck` is set: with or without yielding.
+/// Runs a machine under the watchdog. If `stuck`, the machine loops forever after one virtual second, yielding on each
+/// iteration if `yields`.
 fn looping(stuck: bool, yields: bool, patience: Duration) -> Result<(), SimError> {
     let stuck = Arc::new(AtomicBool::new(stuck));
     let theirs = Arc::clone(&stuck);
@@ -69,7 +70,7 @@ fn a_run_may_take_longer_than_the_patience_while_its_ticks_end() {
             run(&world, millis(1));
         }
     };
-    // Each look counts as 20 ms.
+    // Each watchdog poll counts as 20 ms, so 160 polls exceed the 3 s timeout.
     let mut looks = 0;
     let result = run_watched(1, seconds(3), simulate, || {
         looks += 1;

@@ -1,13 +1,13 @@
-//! The words of what users read: what the program prints, its help, the manual and the schemas.
+//! Checks user-facing text (output, help, manual and schemas) for banned words.
 //!
-//! These crates once had a private language, on which readers lost time. The words here were the worst of it. They are
-//! looked for in the string literals of all sources, since most of what is printed stands there.
+//! These words were once used in a project-specific sense that confused readers. The test scans the string literals of
+//! all sources, because most output comes from them.
 
 use std::{fs, path::Path};
 
 use crate::style::sources;
 
-/// A word, and what to write instead.
+/// Banned words, each with suggested replacements.
 const AVOIDED: [(&str, &str); 18] = [
     ("mend", "fix"),
     ("mends", "fixes"),
@@ -29,7 +29,7 @@ const AVOIDED: [(&str, &str); 18] = [
     ("none of ours", "another program's"),
 ];
 
-/// The avoided words in a text, each with what to write instead. A name with hyphens is one word.
+/// Returns the banned words in `text`, each with its replacements. A hyphenated name counts as one word.
 fn avoided(text: &str) -> Vec<String> {
     let is_part = |c: char| c.is_alphanumeric() || "-_{}".contains(c);
     let stands_alone = |at: usize, word: &str| {
@@ -41,7 +41,8 @@ fn avoided(text: &str) -> Vec<String> {
     AVOIDED.iter().filter(|(word, _)| is_in(word)).map(|(word, instead)| format!("`{word}`: {instead}")).collect()
 }
 
-/// The string literals of a source file up to its unit tests, each with its line. Comments and characters are skipped.
+/// Returns the string literals before a file's unit tests, with their line numbers. Skips comments and character
+/// literals.
 fn literals(source: &str) -> Vec<(usize, &str)> {
     let source = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
     let mut found = Vec::new();
@@ -110,5 +111,5 @@ fn what_users_read_is_in_plain_words() {
     for (what, schema) in [("scenario", ferret::scenario::schema()), ("gate", ferret::gate::schema())] {
         look(format!("ferret schema {what}"), &serde_json::to_string(&schema).expect("it is JSON"));
     }
-    assert!(found.is_empty(), "write another word:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "replace these banned words:\n{}", found.join("\n"));
 }

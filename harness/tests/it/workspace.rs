@@ -1,4 +1,4 @@
-//! A folder with scenarios in it, and the command line called there more than once.
+//! A temporary directory of scenarios in which a test can run several commands.
 
 use std::{ffi::OsString, fs, path::PathBuf};
 
@@ -9,7 +9,7 @@ use crate::cli::Script;
 
 pub struct Workspace(TempDir);
 
-/// What a call of the command line said; the folder's name is written `FOLDER`.
+/// The exit code and output of a command, with the workspace path replaced by `FOLDER`.
 pub struct Said {
     pub code: u8,
     pub out: String,
@@ -39,7 +39,7 @@ impl Workspace {
         fs::read_to_string(self.path(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
     }
 
-    /// `ferret ARGS`; an argument that begins with `@` is a path in the folder.
+    /// Runs `ferret ARGS` in-process. An argument that starts with `@` is a path in the workspace.
     pub fn ferret(&self, args: &[&str], script: &Script) -> Said {
         let argument = |text: &&str| match text.strip_prefix('@') {
             Some(name) => self.path(name).into_os_string(),
@@ -61,7 +61,7 @@ impl Workspace {
     }
 }
 
-/// The hash of results covers every field of a record: it changes whenever a record does.
+/// Replaces the results hash with zeros, because it changes whenever any field of a record does.
 pub fn without_hash(text: &str) -> String {
     let line = |line: &str| match line.strip_prefix("results: ") {
         Some(hash) => format!("results: {}\n", "0".repeat(hash.trim_end().len())),

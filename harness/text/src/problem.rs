@@ -1,4 +1,4 @@
-//! What is wrong with a scenario file: where, why, and how to fix it.
+//! Diagnostics for scenario files, each with a location, a cause and a suggested fix.
 
 use std::{ops::Range, sync::Arc};
 
@@ -21,37 +21,37 @@ pub struct Problem {
 }
 
 impl Problem {
-    /// What stands under the place.
+    /// Returns the text shown under the highlighted source span.
     pub fn label(&self) -> &str {
         &self.label
     }
 
-    /// The bytes of the file that it is about.
+    /// Returns the byte range of the problem in the file.
     pub fn span(&self) -> Range<usize> {
         self.span.offset()..self.span.offset() + self.span.len()
     }
 
-    /// The 1-based line on which that begins.
+    /// Returns the 1-based line on which the problem starts.
     pub fn line(&self) -> usize {
         let before = self.source_code.inner().bytes().take(self.span().start);
         before.filter(|byte| *byte == b'\n').count() + 1
     }
 }
 
-/// The message of a mistake of TOML's own syntax.
+/// The message for a TOML syntax error.
 pub const NOT_TOML: &str = "this is not TOML";
 
-/// A file with so many mistakes of syntax is written in something else.
+/// A file with at least this many syntax errors is assumed to be in another format.
 const NOT_TOML_MANY: usize = 20;
 
 /// Tables that only scenarios have.
 const TABLES: [&str; 4] = ["run", "cluster", "queues", "timeline"];
 
-/// Somebody's first scenario may lack all of these tables, and has fewer mistakes.
+/// Valid TOML with at most this many problems counts as an incomplete scenario, even if it has none of [`TABLES`].
 const MISTAKES_MANY: usize = 3;
 
-/// Whether a file with these problems was never meant to be a scenario: it is not TOML through and through, or none of
-/// a scenario's tables is there.
+/// Returns whether the problems suggest that the file is not a scenario at all: it has many syntax errors, or none of
+/// the scenario tables.
 pub fn is_no_scenario(problems: &[Problem]) -> bool {
     let Some(first) = problems.first() else { return false };
     let syntax = problems.iter().filter(|problem| problem.message == NOT_TOML).count();
@@ -73,8 +73,8 @@ impl Problems {
         Self { source: Arc::new(source), found: Vec::new() }
     }
 
-    /// Notes a problem. `label` stands under the caret; `help` says how to fix it. All three may quote the file, whose
-    /// control characters then show as what they are.
+    /// Records a problem. `label` is shown under the source span, and `help` suggests a fix. The texts may quote the
+    /// file, so control characters are made visible.
     pub fn add(
         &mut self,
         span: &Range<usize>,
@@ -91,7 +91,7 @@ impl Problems {
         });
     }
 
-    /// Whether something inside `span` is known to be wrong, so that what follows from it need not be said.
+    /// Returns whether a problem was already reported inside `span`. Callers use this to suppress follow-on errors.
     pub fn any_within(&self, span: &Range<usize>) -> bool {
         self.found.iter().any(|problem| span.contains(&problem.span.offset()))
     }
@@ -100,14 +100,14 @@ impl Problems {
         self.found.is_empty()
     }
 
-    /// In the order of the file.
+    /// Returns the problems sorted by position in the file.
     pub fn into_sorted(mut self) -> Vec<Problem> {
         self.found.sort_by_key(|problem| (problem.span.offset(), problem.span.len()));
         self.found
     }
 }
 
-/// The known name that `wrong` was probably meant to be.
+/// Returns the known name most similar to `input`, if it is close enough to suggest a typo.
 pub fn closest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let plain = |text: &str| text.to_lowercase().replace('_', "-");
     let wrong = plain(wrong);
@@ -119,7 +119,7 @@ pub fn closest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Opt
         .map(|(_, name)| name)
 }
 
-/// "did you mean `x`?", or the list of what is known.
+/// Returns a help text: "did you mean `x`?", or else the list of known names.
 pub fn suggestion(wrong: &str, known: &[&str]) -> String {
     match closest(wrong, known.iter().copied()) {
         Some(name) => format!("did you mean `{name}`?"),

@@ -1,21 +1,21 @@
-//! Characters that are orders to a terminal, or that turn the writing direction, as what they are.
+//! Escapes terminal control characters and bidirectional text controls for safe display.
 
-/// The character as it can be shown: an escape if it is an order.
+/// Returns `c` as a string, escaped if it is a control character.
 pub fn visible(c: char) -> String {
     if is_order(c) { c.escape_default().to_string() } else { c.to_string() }
 }
 
-/// A text for one line.
+/// Escapes all control characters in `text`, including newlines, so that it prints on one line.
 pub fn line(text: &str) -> String {
     text.chars().map(visible).collect()
 }
 
-/// A text of several lines, with a character of as many bytes in the place of each order: what stands behind it stays
-/// where it was.
+/// Replaces each control character, except newline and tab, with a placeholder of the same byte length. Byte offsets
+/// into the text stay valid.
 pub(crate) fn same_length(text: &str) -> String {
     let same = |c: char| match (c, c.len_utf8()) {
         ('\n' | '\t', _) => c,
-        // A line may end so.
+        // A carriage return may be part of a CRLF line ending, so show it as a space.
         ('\r', _) => ' ',
         (c, _) if !is_order(c) => c,
         (_, 1) => '?',
@@ -25,8 +25,8 @@ pub(crate) fn same_length(text: &str) -> String {
     text.chars().map(same).collect()
 }
 
-/// Control characters, those that turn the writing direction (Unicode's bidirectional algorithm, UAX 9), and those that
-/// begin a line without being its end.
+/// Returns whether `c` is a control character, a bidirectional control (Unicode UAX 9), or a Unicode line or paragraph
+/// separator.
 fn is_order(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

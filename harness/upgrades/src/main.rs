@@ -1,4 +1,4 @@
-//! Ferret, whose clusters can begin with an older Warren: `[cluster] from = "4a93df2"`.
+//! A Ferret binary whose simulated clusters can start on an older Warren: `[cluster] from = "4a93df2"`.
 
 mod release;
 mod world;

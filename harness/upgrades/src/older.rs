@@ -1,5 +1,5 @@
-//! Warren as it was at 4a93df2: the first one whose nodes share a cluster with later ones. Its sources are in the
-//! archive beside this folder, without its tests.
-#![allow(warnings, clippy::all, reason = "nobody changes them any more")]
+//! Warren at commit 4a93df2, the oldest version that can share a cluster with later ones. The sources come from the
+//! archive in this crate's root, with their tests disabled.
+#![allow(warnings, clippy::all, reason = "these sources are frozen")]
 
 include!(concat!(env!("OUT_DIR"), "/broker/src/lib.rs"));

@@ -1,4 +1,4 @@
-//! How a node of the older Warren is told what a simulated node is told.
+//! Starts a simulated node of the older Warren, translating a `NodePlan` into that version's configuration.
 
 use std::rc::Rc;
 
@@ -23,14 +23,15 @@ fn run(platform: SimPlatform, plan: Rc<NodePlan>) -> LocalBoxFuture<'static, ()>
     config.compaction.entries = plan.compact_after;
     config.compaction.tail = plan.compact_after / 4;
     config.wal.segment_bytes = plan.segment_bytes;
-    config.definitions = plan.definitions.as_ref().map(|json| {
-        Definitions::read(json.as_bytes()).expect("whatever today's Warren reads of a scenario, it could read")
-    });
+    config.definitions = plan
+        .definitions
+        .as_ref()
+        .map(|json| Definitions::read(json.as_bytes()).expect("the older Warren accepts every scenario's definitions"));
     config.clients.backlog_max = plan.backlog;
     Box::pin(async move {
         let stop = platform.told_to_stop();
         if let Err(error) = node::run_until(OlderPlatform::new(platform), config, stop).await {
-            tracing::warn!(%node, %error, "the node ended");
+            tracing::warn!(%node, %error, "the node exited");
         }
     })
 }

@@ -1,4 +1,4 @@
-//! The simulated world as the older Warren asks for it: today's, under the types of then.
+//! Adapts the current simulated platform to the older Warren's platform traits.
 
 use std::{future::Future, io, time::Duration};
 
@@ -69,16 +69,17 @@ impl older::Platform for OlderPlatform {
         self.world.chance(Chaos::ALL[point as usize])
     }
 
-    /// Bugs are planted in today's Warren only.
+    /// Always false: bugs are planted only in the current Warren.
     fn sabotaged(&self, _sabotage: older::Sabotage) -> bool {
         false
     }
 }
 
-/// Both say the same, in the same order.
+/// Converts an older observation to the current type by re-encoding it. Both enums must list their shared variants in
+/// the same order.
 fn as_today(observation: &older::Observation) -> Observation {
     let bytes = postcard::to_stdvec(observation).expect("numbers, strings and lists always encode");
-    postcard::from_bytes(&bytes).expect("nothing was left out of what nodes tell")
+    postcard::from_bytes(&bytes).expect("every older observation exists in the current version")
 }
 
 pub struct OlderListener(SimListener);

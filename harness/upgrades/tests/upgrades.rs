@@ -1,11 +1,11 @@
-//! A cluster that begins with the older Warren and ends with today's, as `ferret-upgrades` runs it.
+//! Tests that use `ferret-upgrades` to upgrade a cluster from the older Warren to the current one.
 
 use std::{fmt::Debug, process::Command};
 
 use warren::platform as today;
 use warren_4a93df2::platform as older;
 
-/// Runs the scenarios of upgrades with one seed: the exit code, and what is said.
+/// Runs the upgrade scenarios with seed 1 and returns the exit code and stdout.
 fn upgraded(options: &[&str]) -> (Option<i32>, String) {
     let scenarios = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scenarios/upgrades");
     let program = Command::new(env!("CARGO_BIN_EXE_ferret-upgrades"))
@@ -24,7 +24,7 @@ fn nodes_of_both_versions_share_a_cluster_unless_new_things_come_too_soon() {
     assert_eq!((code, told.contains("replica-agreement")), (Some(100), true), "{told}");
 }
 
-/// What an older node tells of itself is handed to the checkers in today's types, by its encoding.
+/// Observations of older nodes are converted through their encoding, so both versions must encode them identically.
 #[test]
 fn what_nodes_tell_means_the_same_in_both() {
     fn encoded(observation: impl serde::Serialize + Debug) -> Vec<u8> {
@@ -44,7 +44,7 @@ fn what_nodes_tell_means_the_same_in_both() {
             reason: warren::queue::Reason::Expired
         })
     );
-    // The last one that there is.
+    // `Fatal` is the older enum's last variant, so this detects a variant inserted before it.
     let reason = || "no room".to_owned();
     assert_eq!(
         encoded(older::Observation::Fatal { reason: reason() }),

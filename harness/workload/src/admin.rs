@@ -1,7 +1,8 @@
-//! Clients that change queues, exchanges and bindings: the one that makes them before the load, and admins, who change
-//! them while others use them.
+//! Clients that change queues, exchanges and bindings. A setup client declares them before the load, and admin clients
+//! change them while they are in use.
 //!
-//! Each asks for one change at a time and waits for its answer. An admin leaves behind what the scenario began with.
+//! Each client requests one change at a time and waits for the reply. An admin client finishes by restoring the
+//! scenario's initial topology.
 
 use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -16,10 +17,10 @@ use super::{
     reopened,
 };
 
-/// A change without an answer for so long is unknown, and the connection broken.
+/// If a change gets no reply within this time, its outcome is unknown and the connection is dropped.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What queues and exchanges are to the broker, by their ids.
+/// The declarations of the scenario's queues and exchanges, indexed by their ids.
 #[derive(Clone)]
 pub struct Names {
     pub queues: Vec<LinkSetup>,
@@ -29,17 +30,17 @@ pub struct Names {
 #[derive(Clone)]
 pub struct ExchangeSetup {
     pub name: String,
-    /// Its type and arguments.
+    /// The exchange type, such as `direct`.
     pub kind: &'static str,
     pub internal: bool,
     pub arguments: FieldTable,
-    /// The key of a binding to a queue that is not among `bindings`; `None`: the queue's name.
+    /// The binding key for queues without an entry in `bindings`. `None` uses the queue's name.
     pub key: Option<String>,
-    /// By queue and number there.
+    /// The exchange's bindings, keyed by (queue, binding index).
     pub bindings: BTreeMap<(QueueId, u16), BindingSetup>,
 }
 
-/// What has to be asked for, so that a message finds a way to a queue.
+/// The parameters of a binding that routes messages towards a queue.
 #[derive(Clone)]
 pub struct BindingSetup {
     pub key: String,
@@ -50,9 +51,9 @@ pub struct BindingSetup {
 #[derive(Clone)]
 pub enum Leads {
     ToQueue,
-    /// To an exchange that was bound to the queue before.
+    /// Binds to an intermediate exchange that is already bound to the queue.
     ToExchange(String),
-    /// The exchange itself says where what nobody takes goes on.
+    /// No binding is needed, because the exchange's declaration names an alternate exchange for unroutable messages.
     ByDeclaration,
 }
 
@@ -95,21 +96,21 @@ impl Names {
 
 #[derive(Clone)]
 pub struct AdminPlan {
-    /// So long into the load it changes things; `None`: to its end.
+    /// When the client stops making changes, measured from the start of the load. `None` means at the end of the load.
     pub until: Option<Duration>,
     pub role: Role,
     pub names: Rc<Names>,
-    /// What it asks for while the load lasts, over and over.
+    /// The changes that the client requests in a loop during the load.
     pub changes: Vec<Change>,
     /// Time from one request to the next; a slow answer delays the next one.
     pub interval: Duration,
-    /// What it asks for at the end, until all of it is done.
+    /// The changes that the client requests at the end. They are retried until all succeed.
     pub last: Vec<Change>,
-    /// How many changes it has asked for. It outlasts the process.
+    /// The number of changes requested so far. Preserved across client restarts.
     pub asked: Rc<Cell<usize>>,
 }
 
-/// Makes what the scenario begins with, and lets those begin who rely on it.
+/// Declares the scenario's initial topology, then unblocks the clients that depend on it.
 pub async fn prepare<P: Platform>(platform: P, plan: AdminPlan, floor: Rc<Floor>) {
     let admin = Admin { platform, plan, floor };
     if !admin.floor.prepared.get() {
@@ -118,7 +119,7 @@ pub async fn prepare<P: Platform>(platform: P, plan: AdminPlan, floor: Rc<Floor>
     }
 }
 
-/// Changes things until the load ends.
+/// Runs an admin client, which changes the topology until the load ends.
 pub async fn run<P: Platform>(platform: P, plan: AdminPlan, floor: Rc<Floor>) {
     let _busy = Busy::new(&floor);
     Admin { platform, plan, floor }.work(Phase::Settle).await;
@@ -131,7 +132,7 @@ struct Admin<P: Platform> {
 }
 
 impl<P: Platform> Admin<P> {
-    /// Works over connection after connection, until the last changes are done, which are due from `end` on.
+    /// Requests changes, reconnecting as needed. From phase `end` on, applies the plan's final changes and returns.
     async fn work(&self, end: Phase) {
         let (role, floor) = (&self.plan.role, &self.floor);
         let (mut hop, mut left) = (0, 0);
@@ -176,7 +177,7 @@ impl<P: Platform> Admin<P> {
             } else {
                 let now = self.platform.now();
                 if due > now {
-                    // The broker has nothing to say in between but that the connection is over.
+                    // Between requests, the only relevant event is the connection closing.
                     if let Some(reason) = self.closed_within(link, (due - now).min(PHASE_POLL)).await {
                         return Over::Lost(reason);
                     }
@@ -196,7 +197,7 @@ impl<P: Platform> Admin<P> {
         }
     }
 
-    /// Asks for one change and waits for the answer. What ended the channel, if something did.
+    /// Requests one change and waits for the reply. Returns `Some` if the channel was closed.
     async fn change(&self, link: &mut Link, change: Change) -> Option<Over> {
         let id = self.floor.recorder.change_asked(self.plan.role.client, change);
         link.ask(&self.plan.names.request(change));
@@ -219,7 +220,7 @@ impl<P: Platform> Admin<P> {
         over
     }
 
-    /// Why the connection ended, if it does within that time.
+    /// Waits for `time`. Returns the close reason if the connection closes first.
     async fn closed_within(&self, link: &mut Link, time: Duration) -> Option<String> {
         let over = self.platform.sleep(time);
         tokio::pin!(over);
@@ -233,9 +234,9 @@ impl<P: Platform> Admin<P> {
     }
 }
 
-/// How the work over a channel ended, and why.
+/// Why the admin client stopped using a channel.
 enum Over {
-    /// A change was refused, and the channel closed; the connection stays.
+    /// The broker refused a change and closed the channel. The connection stays open.
     Refused(String),
     Lost(String),
     Done(String),

@@ -1,10 +1,10 @@
-//! The bodies of the workload's messages: they name the message and vouch for themselves.
+//! The bodies of workload messages, which contain the message id and a checksum.
 //!
-//! A body is one line of text, `ferret <publisher> <sequence> <attempt> <check>`, padded with dots to the size that
-//! the scenario asks for. The check covers the whole body, so that a truncated or mixed-up one does not parse.
+//! A body is one line of text, `ferret <publisher> <sequence> <attempt> <check>`, padded with dots to the size set by
+//! the scenario. The checksum covers the whole body, so a truncated or corrupted body does not parse.
 //!
-//! A body that begins with `ferret+` says that its message was sent with properties and headers, which follow from its
-//! name: they must arrive as they were sent, beside headers that the broker adds (`x-…`).
+//! The prefix `ferret+` marks a message that was sent with properties and headers derived from its id. These must
+//! arrive unchanged, except for the `x-…` headers that the broker adds.
 
 use amq_protocol::{
     protocol::BasicProperties,
@@ -17,22 +17,22 @@ use xxhash_rust::xxh3::xxh3_64;
 const PLAIN: &str = "ferret";
 const WITH_PROPERTIES: &str = "ferret+";
 
-/// The properties of a message that has no others.
+/// Returns properties with only the persistent delivery mode set.
 pub fn persistent() -> BasicProperties {
     BasicProperties::default().with_delivery_mode(2)
 }
 
-/// The body of `message`, `size` bytes long (at least as many as the name needs).
+/// Encodes the body of `message`. It is `size` bytes long, or longer if the id and checksum need more.
 pub fn encode(message: MessageId, size: usize) -> Vec<u8> {
     encode_as(PLAIN, message, size)
 }
 
-/// The same, with properties that must arrive with it.
+/// Encodes the body of `message`, together with the properties that the receiver will verify.
 pub fn encode_with_properties(message: MessageId, size: usize) -> (BasicProperties, Vec<u8>) {
     (properties(message), encode_as(WITH_PROPERTIES, message, size))
 }
 
-/// Whether a message's properties are those that its body says it was sent with, and show no blind copies.
+/// Returns whether the received properties match those that the body implies, and contain no `BCC` header.
 pub fn has_its_properties(body: &[u8], received: &BasicProperties) -> bool {
     if received.headers().as_ref().is_some_and(|headers| headers.contains_key("BCC")) {
         return false;
@@ -50,7 +50,7 @@ pub fn has_its_properties(body: &[u8], received: &BasicProperties) -> bool {
     received.clone().with_headers(headers) == properties(message)
 }
 
-/// One value of each kind, all different from message to message.
+/// Builds properties and headers of various types, with values derived from the message id.
 fn properties(message: MessageId) -> BasicProperties {
     let MessageId { publisher, sequence, attempt } = message;
     let mut inner = FieldTable::default();
@@ -86,7 +86,7 @@ fn encode_as(kind: &str, message: MessageId, size: usize) -> Vec<u8> {
     body
 }
 
-/// The message that a body names; `None` if it is not, byte for byte, one that [`encode`] makes.
+/// Returns the message id in `body`, or `None` unless the body is exactly as [`encode`] produces it.
 pub fn decode(body: &[u8]) -> Option<MessageId> {
     let head = std::str::from_utf8(&body[..body.len().min(BODY_BYTES_MIN)]).ok()?;
     let mut words = head.split(' ');
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn the_longest_name_has_room_in_the_shortest_body() {
-        // A thousand machines, the most messages that a publisher can be asked for, and as many attempts.
+        // The worst case: 1,000 machines, a publisher's maximum message count, and as many attempts.
         let message = MessageId { publisher: ClientId(999), sequence: 1_000_000_000, attempt: 1_000_000_000 };
         let (_, body) = encode_with_properties(message, BODY_BYTES_MIN);
         assert_eq!(body.len(), BODY_BYTES_MIN);

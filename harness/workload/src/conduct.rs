@@ -1,37 +1,38 @@
-//! How a publisher behaves, as faults have it: between the nemesis, who bids, and the publisher, who does and counts.
+//! Faults in a publisher's behaviour. The nemesis enables them, and the publisher carries them out and counts their
+//! effects.
 //!
-//! Models: a client that closes its channel, or has it closed, behind publishes that have no answer yet, and one that
-//! goes on sending when its broker asks it to hold back. Does not model lapin doing so: it holds publishes back by
-//! itself, and our link to it does not offer its channels' close.
+//! A publisher can close its channel, or make the broker close it, while publishes are unconfirmed. It can also keep
+//! publishing after `connection.blocked`. These faults do not apply to lapin, which withholds publishes itself and
+//! whose adapter cannot close a channel.
 
 use std::{cell::Cell, time::Duration};
 
 use ferret_scenario::ChannelEnd;
 
-/// One publisher's conduct. It outlasts the client's process.
+/// The active faults of one publisher, and counters of their effects. Preserved across client restarts.
 #[derive(Default)]
 pub struct Conduct {
-    /// Its channel is to end like this, so often.
+    /// How the publisher closes its channel, and at what interval.
     ends: Cell<Option<(ChannelEnd, Duration)>>,
-    /// When it last ended like this, on the client's clock, since it was bidden to.
+    /// When the current fault last closed the channel, on the client's clock.
     ended: Cell<Option<Duration>>,
     ignores_flow: Cell<bool>,
-    /// Channels that ended so.
+    /// The number of channels closed by the fault.
     channels: Cell<u64>,
-    /// Publishes that it should have held back.
+    /// The number of publishes sent in violation of flow control.
     forced: Cell<u64>,
     /// Replaces the plan's timeout, and keeps the channels that exceed it open.
     stall_timeout: Cell<Option<Duration>>,
 }
 
 impl Conduct {
-    /// Lets the channel end like this, so often; `None` lets it be.
+    /// Makes the publisher close its channel in the given way and at the given interval. `None` ends the fault.
     pub fn end_channels(&self, how: Option<(ChannelEnd, Duration)>) {
         self.ends.set(how);
         self.ended.set(None);
     }
 
-    /// Lets the publisher heed no limit, neither the broker's nor its own; or heed them again.
+    /// Sets whether the publisher ignores `connection.blocked` and its own in-flight limit.
     pub fn ignore_flow(&self, ignores: bool) {
         self.ignores_flow.set(ignores);
     }
@@ -45,17 +46,18 @@ impl Conduct {
         self.stall_timeout.get()
     }
 
-    /// How many channels ended so.
+    /// Returns the number of channels closed by the fault.
     pub fn channels_ended(&self) -> u64 {
         self.channels.get()
     }
 
-    /// How many publishes were made although broker or window forbade them.
+    /// Returns the number of publishes sent despite `connection.blocked` or the in-flight limit.
     pub fn forced(&self) -> u64 {
         self.forced.get()
     }
 
-    /// How the channel is to end now, if it is: to be done right behind a publish.
+    /// Returns how to close the channel if a close is due, and restarts the interval. Call it immediately after a
+    /// publish.
     pub(super) fn take_end(&self, now: Duration) -> Option<ChannelEnd> {
         let (how, every) = self.ends.get()?;
         if self.ended.get().is_some_and(|last| now.saturating_sub(last) < every) {
@@ -65,17 +67,17 @@ impl Conduct {
         Some(how)
     }
 
-    /// A channel has ended so.
+    /// Counts a channel closed by the fault.
     pub(super) fn channel_ended(&self) {
         self.channels.set(self.channels.get() + 1);
     }
 
-    /// Whether publishes are made that broker or window forbid.
+    /// Returns whether the publisher ignores `connection.blocked` and its own in-flight limit.
     pub(super) fn ignores_flow(&self) -> bool {
         self.ignores_flow.get()
     }
 
-    /// Such a publish was made.
+    /// Counts a publish sent in violation of flow control.
     pub(super) fn forced_one(&self) {
         self.forced.set(self.forced.get() + 1);
     }

@@ -1,8 +1,10 @@
-//! A consumer with manual acks and a prefetch: takes, works, settles.
+//! A consumer with manual acks and a prefetch limit. It receives, processes and settles messages.
 //!
-//! By habit it may ack several deliveries at once, out of order or in transactions, publish what it receives to another
-//! queue on the same channel before it acks, cancel its consumer, give back what it holds and consume again, and end
-//! its connection and come again: in order, right behind an ack of all that it has, or without a word.
+//! Depending on the scenario, it also:
+//! - acks in batches, out of order or in transactions;
+//! - forwards each message to another queue on the same channel before acking it;
+//! - cancels its subscription, requeues its unacked messages and subscribes again;
+//! - reconnects, after either acking everything and closing cleanly, or dropping the connection silently.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -24,9 +26,9 @@ use super::{
     publisher::{Outstanding, Waiting},
 };
 
-/// Deliveries that are to be acked together wait at most so long for each other.
+/// The maximum time that an ack waits for its batch to fill.
 const ACK_DELAY_MAX: Duration = Duration::from_millis(100);
-/// From the end of a cancelled consumer to the next one.
+/// The delay between a completed cancel and the next subscription.
 const CANCELLED_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
@@ -34,31 +36,31 @@ pub struct ConsumerPlan {
     pub role: Role,
     /// Deliveries count as settled when sent; the client never acks.
     pub no_ack: bool,
-    /// From delivery to settle.
+    /// The processing time, from a delivery to its ack, nack or reject.
     pub work: Spread<Duration>,
-    /// Share of first deliveries that are sent back, 0 to 1.
+    /// The fraction of first deliveries that are requeued, from 0 to 1.
     pub requeue: f64,
-    /// Share of first deliveries that are rejected for good.
+    /// The fraction of first deliveries that are rejected without requeueing.
     pub reject: f64,
-    /// Share of messages that nobody can process, and everybody sends back.
+    /// The fraction of messages that are poison: every consumer requeues them on every delivery.
     pub poison: f64,
     pub habits: Habits,
-    /// So long into the load it may vanish: a broker takes its time to miss it, and must have what it held back before
-    /// the run is judged.
+    /// The latest time, from the start of the load, at which the consumer may disconnect silently. The broker needs
+    /// time to detect this and requeue the messages before the run is checked.
     pub vanish_until: Duration,
-    /// How many channels its connection has, with a consumer on each.
+    /// The number of channels on the connection. Each has a consumer.
     pub channels: u32,
-    /// The queues that it consumes from besides its own, on the same channels and with one prefetch for all.
+    /// Additional queues to consume from, on the same channels and with a shared prefetch limit.
     pub also: Vec<(QueueId, String)>,
-    /// Where it publishes what it receives.
+    /// The queue and route to which received messages are forwarded.
     pub forward: Option<(QueueId, Route)>,
-    /// A publish that waits longer for its outcome counts as unknown, and the connection as broken.
+    /// If a publish gets no outcome within this time, its outcome is unknown and the connection is dropped.
     pub timeout: Duration,
-    /// The last sequence published. It outlasts the process.
+    /// The last sequence number published. Preserved across client restarts.
     pub sequence_last: Rc<std::cell::Cell<u64>>,
 }
 
-/// Consumes until the drain begins. `unplug` pulls the cable of all connections of its machine.
+/// Consumes until the drain begins. `unplug` silently drops all connections of the client's machine.
 pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, floor: Rc<Floor>, unplug: impl Fn()) {
     let mut hop = 0;
     let plan = Rc::new(plan);
@@ -68,7 +70,7 @@ pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, floor: Rc<Floor>,
             .into_iter()
             .map(|(mut link, channel)| {
                 let mut consumer = Consumer::new(&platform, &plan, &floor, channel);
-                // The first one leaves for all of them.
+                // Only the first channel's consumer disconnects, which ends all channels of the connection.
                 consumer.leaves = None;
                 let open = OpenChannel::new(&floor, channel);
                 beside(&platform, async move { open.lost(consumer.consume(&mut link, &|| ()).await) })
@@ -82,7 +84,7 @@ pub async fn run<P: Platform>(platform: P, plan: ConsumerPlan, floor: Rc<Floor>,
         }
         drop(link);
         for sibling in siblings {
-            // An error means that it is gone, which is what is waited for.
+            // An error also means that the task has ended.
             let _ = sibling.await;
         }
         platform.sleep(RECONNECT_PAUSE).await;
@@ -93,12 +95,12 @@ fn is_over(floor: &Floor, role: &Role) -> bool {
     floor.phase.get() >= Phase::Drain || floor.is_past(role.until)
 }
 
-/// Where the channel's consumer stands, for one that cancels it now and then.
+/// The subscription state of a consumer that periodically cancels and resubscribes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Consuming,
     Cancelling,
-    /// Cancelled, until then.
+    /// The consumer is cancelled, and resubscribes at this time.
     Resting(Duration),
 }
 
@@ -108,17 +110,17 @@ struct Consumer<P: Platform> {
     floor: Rc<Floor>,
     channel: ChannelId,
     chance: Pcg64,
-    /// In the order in which it ends.
+    /// Deliveries being processed, as (finish time, tag, settle), sorted by finish time.
     work: VecDeque<(Duration, u64, Settle)>,
-    /// Deliveries that are done and not yet acked: how many, the last one's tag, and since when the first one waits.
+    /// Processed deliveries that await a batched ack, as (count, last tag, start time of the batch).
     done: Option<(u32, u64, Duration)>,
     /// The tags of settles whose commit is not answered yet.
     committing: VecDeque<u64>,
-    /// What was published and has no outcome yet, and the delivery that each was made of.
+    /// Forwarded publishes that await an outcome. `source_tags` maps their tags to the original delivery tags.
     published: Outstanding,
     made_of: BTreeMap<u64, u64>,
     state: State,
-    /// When it cancels and when it leaves next.
+    /// When the consumer next cancels its subscription.
     cancels: Option<Duration>,
     leaves: Option<Duration>,
 }
@@ -146,7 +148,7 @@ impl<P: Platform> Consumer<P> {
         }
     }
 
-    /// Consumes over one channel until it is lost, left or all is done; tells why it ended.
+    /// Consumes on one channel until it closes or the workload ends. Returns the reason.
     async fn consume(mut self, link: &mut Link, unplug: &impl Fn()) -> String {
         let priority = self.plan.habits.priority;
         if priority != 0 {
@@ -214,13 +216,13 @@ impl<P: Platform> Consumer<P> {
         }
     }
 
-    /// The queue that one of the channel's consumers takes from.
+    /// Returns the queue of the channel's consumer with the given number.
     fn queue_of(&self, consumer: usize) -> QueueId {
         let other = consumer.checked_sub(1).and_then(|index| self.plan.also.get(index));
         other.map_or(self.plan.role.queue, |(queue, _)| *queue)
     }
 
-    /// Consumes from the queues besides its own.
+    /// Subscribes to the plan's additional queues.
     fn subscribe_too(&mut self, link: &mut Link) {
         let ConsumerPlan { also, role, .. } = &*self.plan;
         let (channel, prefetch) = (self.channel, role.setup.prefetch);
@@ -246,7 +248,7 @@ impl<P: Platform> Consumer<P> {
         self.state = State::Consuming;
     }
 
-    /// How long nothing is due.
+    /// Returns how long to sleep until the next settle, disconnect or phase check.
     fn pause(&self, now: Duration) -> Duration {
         let work = self.work.front().map(|(until, ..)| *until);
         let ack = self.done.map(|(_, _, since)| since + ACK_DELAY_MAX);
@@ -279,7 +281,7 @@ impl<P: Platform> Consumer<P> {
 
     fn settle_what_is_due(&mut self, link: &mut Link, now: Duration) {
         while self.work.front().is_some_and(|(until, ..)| *until <= now) {
-            let (_, tag, settle) = self.work.pop_front().expect("just seen");
+            let (_, tag, settle) = self.work.pop_front().expect("the queue is not empty");
             let waits = self.plan.habits.ack_every > 1 && settle == (Settle::Ack { multiple: false });
             if !waits {
                 self.ack_done(link);
@@ -297,14 +299,16 @@ impl<P: Platform> Consumer<P> {
         }
     }
 
-    /// Acks what is done, all at once: work ends in the order of the tags, so nothing else has a lower one.
+    /// Acks the current batch with a single ack. Deliveries finish in tag order, so `multiple` covers no unfinished
+    /// delivery.
     fn ack_done(&mut self, link: &mut Link) {
         if let Some((count, tag, _)) = self.done.take() {
             self.settle(link, tag, Settle::Ack { multiple: count > 1 });
         }
     }
 
-    /// What it does with its work when its consumer has ended: nothing more can be on its way then.
+    /// Requeues the unfinished deliveries after a cancel, unless the consumer is configured to finish them. No more
+    /// deliveries can be in flight at this point.
     fn give_back(&mut self, link: &mut Link) {
         let how = self.plan.habits.on_cancel;
         let Some(tag) = self.work.iter().map(|(_, tag, _)| *tag).max().filter(|_| how != OnCancel::Finish) else {
@@ -326,7 +330,7 @@ impl<P: Platform> Consumer<P> {
         link.settle(tag, settle);
     }
 
-    /// Publishes what was received to another queue, on the same channel.
+    /// Forwards a received message to another queue, on the same channel.
     fn forward(&mut self, link: &mut Link, queue: QueueId, route: &Route, incoming: &Incoming, now: Duration) {
         let sequence = self.plan.sequence_last.get() + 1;
         self.plan.sequence_last.set(sequence);
@@ -338,7 +342,7 @@ impl<P: Platform> Consumer<P> {
         self.made_of.insert(tag, incoming.tag);
     }
 
-    /// A message that was forwarded has its outcome, and so has the delivery that it was made of.
+    /// Acks the original delivery if the forwarded publish was confirmed, and requeues it otherwise.
     fn forwarded(&mut self, link: &mut Link, tag: u64, outcome: PublishOutcome) {
         let Some(outcome) = self.published.answered(tag, outcome, self.channel) else { return };
         let Some(delivery) = self.made_of.remove(&tag) else { return };
@@ -349,7 +353,7 @@ impl<P: Platform> Consumer<P> {
         self.settle(link, delivery, settle);
     }
 
-    /// Cancels the consumer when that is due, and consumes again a while after it has ended.
+    /// Cancels the subscription when a cancel is due, or resubscribes once the delay after a cancel has passed.
     fn cancel_or_return(&mut self, link: &mut Link, now: Duration) {
         match (self.state, self.cancels) {
             (State::Consuming, Some(cancels)) if cancels <= now && self.floor.phase.get() == Phase::Load => {
@@ -357,7 +361,7 @@ impl<P: Platform> Consumer<P> {
                 self.floor.recorder.record(EventKind::Cancel { channel: self.channel, queue });
                 link.cancel();
                 self.state = State::Cancelling;
-                let every = self.plan.habits.cancel_every.expect("it cancels now and then");
+                let every = self.plan.habits.cancel_every.expect("a cancel is scheduled only if `cancel_every` is set");
                 self.cancels = Some(now + every.draw(&mut self.chance));
             }
             (State::Resting(until), Some(_)) if until <= now => self.subscribe(link),

@@ -1,9 +1,9 @@
-//! The final drain: empties every queue, through every node, before anything is judged.
+//! The final drain, which empties every queue through every node before the history is checked.
 //!
-//! One client goes round all nodes. Through each it consumes until the queue has been silent for a while and a
-//! `basic.get` says that it is empty. It goes round again until every confirmed message has been seen by somebody, or
-//! until its time is up: a message may for a while still be held by a connection that the broker has not yet given
-//! up, and calling that a loss would be a false alarm.
+//! One client connects to each node in turn. It consumes until the queue is idle and `basic.get` reports it empty. It
+//! repeats this until every confirmed message has been received by some client, or until its time limit. The repetition
+//! avoids false reports of loss: a message may still be held by a dead connection that the broker has not timed out
+//! yet.
 
 use std::{rc::Rc, time::Duration};
 
@@ -16,14 +16,15 @@ use super::{
     link::{Incoming, Link, LinkEvent},
 };
 
-/// A queue that delivers nothing for so long is taken for empty, and asked by a get.
+/// If a queue delivers nothing for this long, the drain stops consuming and checks it with `basic.get`.
 const SILENCE: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the drain may take its limit while messages still come, which are late where a clock was ahead, or nodes
-/// do not answer over a bad network.
+/// The factor by which the drain may extend its time limit. It does so while messages still arrive (late, because a
+/// clock was ahead) or nodes are unreachable.
 const LATE_LIMITS: u32 = 2;
-/// A round may begin just before that. It asks each node for each queue, and takes this for each on average, at most.
+/// The time budget for draining one queue through one node. It bounds the last round, which may start just before the
+/// deadline.
 const VISIT: Duration = Duration::from_secs(5);
 const ROUND_MIN: Duration = Duration::from_secs(30);
 
@@ -31,22 +32,22 @@ const ROUND_MIN: Duration = Duration::from_secs(30);
 pub struct DrainPlan {
     /// One role per queue; all with the same client.
     pub roles: Vec<Role>,
-    /// How many nodes there are to go through now.
+    /// Returns the current number of nodes.
     pub nodes: Rc<dyn Fn() -> usize>,
     /// Virtual time that the drain may take.
     pub limit: Duration,
-    /// Queues may still give messages up to others that were found empty: these are asked once more.
+    /// Whether to run at least two rounds, because a queue may dead-letter into one that was already found empty.
     pub twice: bool,
 }
 
-/// The most time that the drain of a scenario takes.
+/// Returns an upper bound on the duration of the scenario's drain.
 pub fn longest(scenario: &Scenario) -> Duration {
     let visits = scenario.queues.len() as u64 * (scenario.cluster.nodes + scenario.cluster.spares);
     let round = VISIT * u32::try_from(visits).unwrap_or(u32::MAX);
     scenario.run.drain * LATE_LIMITS + round.max(ROUND_MIN)
 }
 
-/// Waits for the drain phase, drains, and records how that ended.
+/// Waits for the drain phase, empties all queues and records whether that succeeded.
 pub async fn run<P: Platform>(platform: P, plan: DrainPlan, floor: Rc<Floor>) {
     while floor.phase.get() < Phase::Drain {
         platform.sleep(PHASE_POLL).await;
@@ -70,7 +71,8 @@ pub async fn run<P: Platform>(platform: P, plan: DrainPlan, floor: Rc<Floor>) {
             }
         }
         let all_seen = floor.recorder.confirmed_unseen() == 0 && (rounds > 1 || !plan.twice);
-        // A full queue takes dead letters and delayed messages a few at a time, and is empty in between.
+        // A length-limited queue accepts dead letters and delayed messages a few at a time, and appears empty in
+        // between.
         if !all_seen && last_round && floor.recorder.confirmed_unseen() < unseen {
             troubles.push("messages still came in the last round".to_owned());
         }
@@ -96,7 +98,8 @@ async fn drain_through<P: Platform>(
     let mut link = role.open(platform, floor, address).await?;
     let refuses_get = refuses_get(role, &link);
     if refuses_get {
-        // Silence means nothing before `basic.consume-ok`, which a link reports only if it is opened for that.
+        // The idle timeout is valid only after `basic.consume-ok`. Reopen the link with reporting of that reply
+        // enabled.
         link.close().await;
         let mut role = role.clone();
         role.setup.tells_attached = true;
@@ -122,7 +125,7 @@ fn refuses_get(role: &Role, link: &Link) -> bool {
         && matches!(link, Link::Native(link) if link.product().starts_with("RabbitMQ"))
 }
 
-/// Consumes until the queue is silent. It counts as empty only if it has delivered nothing to this consumer.
+/// Consumes until the queue is idle. Succeeds only if the queue delivered nothing to this consumer.
 async fn empty_by_consuming<P: Platform>(
     platform: &P,
     role: &Role,
@@ -148,8 +151,8 @@ async fn empty_by_consuming<P: Platform>(
     }
 }
 
-/// Gets first: a queue that is empty needs no consumer. Otherwise consumes until silence, then asks again on a fresh
-/// channel.
+/// Succeeds if `basic.get` finds the queue empty. Otherwise consumes until the queue is idle and returns an error, so
+/// that the next round checks again on a new channel.
 async fn empty<P: Platform>(
     platform: &P,
     role: &Role,

@@ -1,4 +1,4 @@
-//! A poller with `basic.get`: asks at a steady rate, acks what it gets, records what was empty.
+//! A client that polls with `basic.get` at a steady rate. It acks each message, and also records empty replies.
 
 use std::{rc::Rc, time::Duration};
 
@@ -13,11 +13,11 @@ use super::{
 #[derive(Clone)]
 pub struct GetterPlan {
     pub role: Role,
-    /// What it gets counts as settled when sent; the client never acks.
+    /// Whether to use auto-ack mode, in which a message is settled as soon as the broker sends it.
     pub no_ack: bool,
     /// Time from one get to the next; a slow answer delays the next one.
     pub interval: Duration,
-    /// A get that waits longer counts as unknown, and the connection as broken.
+    /// If a get has no reply within this time, its outcome is unknown and the connection is dropped.
     pub timeout: Duration,
 }
 

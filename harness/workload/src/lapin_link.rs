@@ -1,7 +1,7 @@
-//! A link through the unmodified `lapin` crate, for scenarios that ask how a real application's library behaves.
+//! A workload link that uses the unmodified `lapin` crate, for scenarios that test a real client library.
 //!
-//! Commands go through one task, in order, as an application would await them; confirms, deliveries and the end of
-//! the connection each arrive through a task of their own. lapin's own recovery is off: a lost connection is lost.
+//! One task executes commands in order, as an application would. Separate tasks report confirms, deliveries and the end
+//! of the connection. lapin's automatic recovery is disabled.
 
 use std::{rc::Rc, time::Duration};
 
@@ -27,9 +27,10 @@ use super::{
 };
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Everything that we ask of lapin is watched; this is for what lapin does on its own.
+/// How often lapin is polled for its own background work. Our calls are all watched and need no polling.
 const POLL_EVERY: Duration = Duration::from_millis(100);
-/// Bytes. lapin's buffers are 32 frames for each connection; a larger body goes in several.
+/// The maximum frame size in bytes. It is small because lapin buffers 32 frames per connection. Larger bodies span
+/// several frames.
 const FRAME_MAX: u32 = 32 * 1024;
 
 /// A lapin connection with one channel.
@@ -54,7 +55,7 @@ impl LapinLink {
     /// Connects and prepares the channel.
     ///
     /// # Errors
-    /// In lapin's words, or the platform's.
+    /// Returns the error message from lapin or the platform.
     pub async fn open<P: Platform>(platform: &P, address: &str, setup: &LinkSetup) -> Result<Self, String> {
         let opening = async {
             let stream = platform.connect(address).await.map_err(|error| format!("connect: {error}"))?;
@@ -108,7 +109,8 @@ impl LapinLink {
         }
     }
 
-    /// A worker that has ended has said so in its last event.
+    /// Sends a command to the worker. Errors are ignored, because a worker that has exited has already emitted
+    /// `Closed`.
     fn send(&self, command: Command) {
         let _ = self.commands.send(command);
     }
@@ -200,7 +202,7 @@ impl<P: Platform> Worker<P> {
     }
 }
 
-/// Passes a consumer's deliveries on until it ends.
+/// Forwards a consumer's deliveries to `sink` until the consumer ends.
 async fn forward(mut consumer: ::lapin::Consumer, sink: mpsc::UnboundedSender<LinkEvent>) {
     loop {
         let event = match lapin::next(&mut consumer).await {

@@ -1,5 +1,4 @@
-//! Queues that give messages up: how they are declared, which messages nobody can process, and what a dead letter says
-//! of its way.
+//! Dead-lettering in the workload: queue arguments, the choice of poison messages, and parsing of `x-death`.
 
 use amq_protocol::{
     protocol::BasicProperties,
@@ -11,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Floor, link::Incoming};
 
-/// The arguments of AMQP by which a queue is told its rules. `queues` are the names by their numbers.
+/// Returns the `queue.declare` arguments for `rules`. `queues` holds the queue names, indexed by id.
 pub fn arguments(rules: &QueueRules, queues: &[String]) -> FieldTable {
     let mut table = FieldTable::default();
     for (name, value) in words(rules, queues) {
@@ -22,10 +21,10 @@ pub fn arguments(rules: &QueueRules, queues: &[String]) -> FieldTable {
     table
 }
 
-/// What only a declaration can say to RabbitMQ.
+/// Queue arguments that RabbitMQ does not accept in a policy.
 pub(super) const DECLARED_ONLY: [&str; 2] = ["x-max-priority", "x-single-active-consumer"];
 
-/// All rules by the names of their arguments.
+/// Returns each configured rule as a queue argument name and value.
 pub(super) fn words(rules: &QueueRules, queues: &[String]) -> impl Iterator<Item = (&'static str, AMQPValue)> {
     let QueueRules { ttl_ms, length_max, bytes_max, delivery_limit, priorities, single_active, .. } = rules;
     let number = |number: u64| AMQPValue::LongLongInt(number.cast_signed());
@@ -49,7 +48,8 @@ pub(super) fn words(rules: &QueueRules, queues: &[String]) -> impl Iterator<Item
     words.into_iter().filter_map(|(name, value)| Some((name, value?)))
 }
 
-/// Whether the message is one of the `share` that no consumer can process: always the same ones, whoever gets them.
+/// Returns whether the message is in the fraction `share` that no consumer can process. The result is the same for
+/// every consumer.
 pub fn is_poison(message: MessageId, share: f64) -> bool {
     const PARTS: u64 = 1_000_000;
     let MessageId { publisher, sequence, .. } = message;
@@ -58,7 +58,7 @@ pub fn is_poison(message: MessageId, share: f64) -> bool {
 }
 
 impl Floor {
-    /// Records which way a message has come that was received a moment ago, if it is a dead letter.
+    /// Records the source queue and reason of a message that was just received, if it was dead-lettered.
     pub(super) fn note_letter(&self, channel: ChannelId, incoming: &Incoming) {
         let Some((queue, reason, count)) = latest_death(&incoming.properties) else { return };
         let known = self.recorder.with(|history| history.queues.iter().position(|name| *name == queue));
@@ -68,7 +68,7 @@ impl Floor {
     }
 }
 
-/// The first entry of `x-death`: which queue gave the message up last, why, and how often by now.
+/// Parses the first `x-death` entry: the queue that last dead-lettered the message, the reason and the count.
 fn latest_death(properties: &BasicProperties) -> Option<(String, Reason, u32)> {
     let AMQPValue::FieldArray(deaths) = properties.headers().as_ref()?.inner().get("x-death")? else { return None };
     let AMQPValue::FieldTable(death) = deaths.as_slice().first()? else { return None };

@@ -1,7 +1,7 @@
-//! Clients under load: publishers, consumers, getters, lockers, subscribers, and the final drain.
+//! The workload clients: publishers, consumers, getters, lockers, subscribers and the final drain.
 //!
-//! Each client is a machine of the simulation with one AMQP connection, and one channel unless the scenario asks for
-//! more. It records what it does and sees, honestly: an outcome that it cannot know is recorded as unknown.
+//! Each client is a simulated machine with one AMQP connection and, by default, one channel. It records its operations
+//! and their results in the history. An outcome that the client cannot know is recorded as unknown.
 
 pub mod admin;
 pub mod body;
@@ -30,52 +30,52 @@ use warren_platform::{NodeId, Platform};
 
 use self::link::{Link, LinkEvent, LinkSetup};
 
-/// How long a client waits before it dials the next node.
+/// How long a client waits before it connects to the next node.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
-/// A channel that is not there by then takes its connection with it.
+/// If a channel does not open within this time, the client drops the connection.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a client looks whether the phase has changed.
+/// How often a client checks whether the run's phase has changed.
 const PHASE_POLL: Duration = Duration::from_millis(50);
 
-/// Where the run stands; the clients follow.
+/// The current phase of the run, which determines the clients' behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     Load,
-    /// Publishers have stopped and wait for their last outcomes; consumers go on.
+    /// Publishers have stopped and wait for their last outcomes. Consumers continue.
     Settle,
-    /// Everyone has gone home but the drain.
+    /// All clients stop, except the one that drains the queues.
     Drain,
     Done,
 }
 
-/// What all clients share.
+/// The state shared by all workload clients.
 pub struct Floor {
     pub recorder: Rc<Recorder>,
     pub phase: Cell<Phase>,
-    /// Publishers and drains that still have something to wait for.
+    /// The number of clients, such as publishers and the drain, that have unfinished work.
     pub busy: Cell<u32>,
-    /// Who relies on what others declare may begin.
+    /// Whether the initial topology has been declared, so that clients that depend on it can start.
     pub prepared: Cell<bool>,
-    /// When the load began, once it has.
+    /// The start time of the load, or `None` before it starts.
     pub load_began: Cell<Option<Nanos>>,
-    /// Whether the history keeps who declares what: some client relies on it.
+    /// Whether declarations are recorded in the history. Set if any client depends on another client's declarations.
     pub records_changes: bool,
 }
 
 impl Floor {
-    /// Whether the load has lasted that long.
+    /// Returns whether the load has been running for at least `until`. Returns `false` for `None`.
     fn is_past(&self, until: Option<Duration>) -> bool {
         until.is_some_and(|until| self.load_began.get().is_some() && self.load_lasts() >= until)
     }
 
-    /// For how long the load has lasted.
+    /// Returns the time since the load started, or zero before then.
     fn load_lasts(&self) -> Duration {
         let began = self.load_began.get();
         began.map_or(Duration::ZERO, |began| Duration::from_nanos(self.recorder.now().0.saturating_sub(began.0)))
     }
 }
 
-/// Counts among the busy for as long as it lives, which is at most as long as its process.
+/// Counts a client in [`WorkloadState::busy`] until it is dropped, at the latest when the client's process ends.
 struct Busy(Rc<Floor>);
 
 impl Busy {
@@ -91,23 +91,24 @@ impl Drop for Busy {
     }
 }
 
-/// Who a client is and where it connects.
+/// A client's identity, queue and connection settings.
 #[derive(Clone)]
 pub struct Role {
     pub client: ClientId,
     pub queue: QueueId,
     pub setup: LinkSetup,
     pub kind: ClientKind,
-    /// It relies on what others declare.
+    /// Whether the client depends on topology that another client declares.
     pub relies: bool,
-    /// So long into the load it works; `None`: as long as others of its kind.
+    /// When the client stops, measured from the start of the load. With `None`, it stops in the usual phase for its
+    /// client type.
     pub until: Option<Duration>,
-    /// Which node to try at the given attempt (0, 1, 2, …), with its address.
+    /// Returns the node and address for the given connection attempt (0, 1, 2, …).
     pub choose: Rc<dyn Fn(usize) -> (NodeId, String)>,
 }
 
 impl Role {
-    /// Dials node after node until one takes us, or until the phase reaches `until`.
+    /// Tries one node after another until a connection succeeds. Returns `None` once the run reaches phase `until`.
     async fn connect<P: Platform>(
         &self,
         platform: &P,
@@ -140,7 +141,8 @@ impl Role {
         link
     }
 
-    /// The client is about to declare its queue, if it does.
+    /// Records that the client is about to declare its queue. Returns `None` if it declares no queue or changes are not
+    /// recorded.
     fn declaring(&self, floor: &Floor) -> Option<ChangeId> {
         let change = Change::DeclareQueue { queue: self.queue };
         (floor.records_changes && self.setup.declare).then(|| floor.recorder.change_asked(self.client, change))
@@ -148,7 +150,7 @@ impl Role {
 }
 
 impl Role {
-    /// Opens further channels of `link`'s connection, one after the other: `count` there are then, with the first.
+    /// Opens more channels on `link`'s connection, one at a time, until there are `count` including the first.
     async fn siblings<P: Platform>(
         &self,
         platform: &P,
@@ -172,7 +174,7 @@ impl Role {
     }
 }
 
-/// Waits until a channel is ready that was asked for. Whether there is one.
+/// Waits for a requested channel to open. Returns `false` on timeout or if the connection closes.
 async fn reopened<P: Platform>(platform: &P, link: &mut Link) -> bool {
     let late = platform.sleep(REOPEN_TIMEOUT);
     tokio::pin!(late);
@@ -189,18 +191,18 @@ async fn reopened<P: Platform>(platform: &P, link: &mut Link) -> bool {
     }
 }
 
-/// Works beside the caller, for whoever waits for the end.
+/// Spawns `task`, and returns a receiver that completes when the task ends.
 fn beside<P: Platform>(platform: &P, task: impl Future<Output = ()> + 'static) -> oneshot::Receiver<()> {
     let (done, end) = oneshot::channel();
     platform.spawn("client channel", async move {
         task.await;
-        // Nobody may wait any more.
+        // The receiver may have been dropped.
         let _ = done.send(());
     });
     end
 }
 
-/// The client knows whether its queue is declared.
+/// Records the outcome of a queue declaration: done, or otherwise unknown.
 fn declared(floor: &Floor, declaring: Option<ChangeId>, done: bool) {
     if let Some(id) = declaring {
         let outcome = if done { ChangeOutcome::Done } else { ChangeOutcome::Unknown };
@@ -208,7 +210,7 @@ fn declared(floor: &Floor, declaring: Option<ChangeId>, done: bool) {
     }
 }
 
-/// A channel whose end is recorded in any case: by [`Self::lost`], or when its client's process ends under it.
+/// A guard that records the end of a channel, either through [`Self::record_lost`] or on drop if the client crashes.
 struct OpenChannel {
     floor: Rc<Floor>,
     id: ChannelId,
@@ -235,7 +237,7 @@ impl Drop for OpenChannel {
     }
 }
 
-/// A received message as the history keeps it.
+/// Converts a received message to its history record.
 fn delivery(incoming: &link::Incoming) -> Delivery {
     Delivery {
         message: body::decode(&incoming.body)

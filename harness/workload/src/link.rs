@@ -1,5 +1,5 @@
-//! One AMQP connection with one channel, as a client of the workload uses it: the part that `native` and `lapin`
-//! have in common.
+//! A link is one AMQP channel with its connection. It is the workload's common interface to the `native` and `lapin`
+//! clients.
 
 use amq_protocol::{protocol::BasicProperties, types::FieldTable};
 use ferret_history::{PublishOutcome, Settle};
@@ -11,31 +11,31 @@ use super::{
     native::{NativeLink, Request},
 };
 
-/// What a client needs of its channel before it starts work.
+/// The queue declaration and channel settings that a client applies before it starts work.
 #[derive(Clone, Debug)]
 pub struct LinkSetup {
     pub queue: String,
     /// Whether the queue is declared (idempotently), as a durable queue of this kind.
     pub declare: bool,
     pub kind: QueueKind,
-    /// Asked for by `x-quorum-initial-group-size`; `None` leaves it to the broker.
+    /// The queue's `x-quorum-initial-group-size`. `None` uses the broker's default.
     pub group_size: Option<u32>,
-    /// Further arguments of the declaration.
+    /// Additional arguments for `queue.declare`.
     pub arguments: FieldTable,
-    /// Whether the link tells when its consumer is attached.
+    /// Whether the link reports `basic.consume-ok` as [`LinkEvent::Consuming`].
     pub tells_attached: bool,
-    /// `confirm.select`.
+    /// Whether to enable publisher confirms (`confirm.select`).
     pub confirms: bool,
-    /// In its place `tx.select`: the commit of a publish is its confirm, and each settle is committed by itself. For
-    /// the native client only.
+    /// Whether to use transactions (`tx.select`) instead of confirms. A commit then confirms a publish, and each settle
+    /// is committed separately. Native client only.
     pub transactions: bool,
-    /// `basic.qos`; 0 is unlimited.
+    /// The prefetch limit (`basic.qos`). 0 is unlimited.
     pub prefetch: u16,
-    /// Whether that is one limit for all consumers of the channel (`global`).
+    /// Whether all consumers of the channel share the prefetch limit (`global`).
     pub shares_prefetch: bool,
 }
 
-/// Where a publish goes.
+/// The exchange, routing key and `mandatory` flag of a publish.
 #[derive(Clone, Debug)]
 pub struct Route {
     /// Empty: the default exchange.
@@ -45,13 +45,13 @@ pub struct Route {
 }
 
 impl Route {
-    /// To this queue through the default exchange, and back if it is not there.
+    /// Returns a mandatory route to `queue` through the default exchange.
     pub fn to(queue: &str) -> Self {
         Self { exchange: String::new(), key: queue.to_owned(), mandatory: true }
     }
 }
 
-/// What a link hears from its broker.
+/// An event that a link receives from the broker.
 #[derive(Debug)]
 pub enum LinkEvent {
     /// The publish with this tag (1, 2, 3, … per channel) has an outcome.
@@ -59,49 +59,50 @@ pub enum LinkEvent {
         tag: u64,
         outcome: PublishOutcome,
     },
-    /// An unroutable publish came back, with this body; its outcome follows as a confirm.
+    /// The broker returned an unroutable publish with this body. Its confirm follows.
     Returned(Vec<u8>),
     Delivered(Incoming),
     /// The reply to [`Link::get`].
     Got(Option<Incoming>),
-    /// Channel and connection are gone; nothing follows.
+    /// The channel and the connection are closed. No events follow.
     Closed(String),
-    /// The channel that [`Link::end_channel`] was to end is gone; the connection is there, for [`Link::reopen`].
+    /// The channel closed after [`Link::end_channel`]. The connection stays open for [`Link::reopen`].
     ChannelClosed(String),
-    /// The channel that [`Link::reopen`] asked for is ready.
+    /// The channel opened by [`Link::reopen`] is ready.
     Reopened,
-    /// The broker asks not to publish for now.
+    /// The broker sent `connection.blocked`.
     Blocked,
-    /// Publishes may come again.
+    /// The broker sent `connection.unblocked`.
     Unblocked,
-    /// The consumer of this number is attached.
+    /// The broker confirmed the subscription of the consumer with this number.
     Consuming(usize),
-    /// It is no more; it was sent nothing else.
+    /// The consumer with this number was cancelled. It gets no further deliveries.
     Cancelled(usize),
-    /// The oldest transaction with a settle that was open is committed.
+    /// The broker committed the oldest pending transaction that contains a settle.
     Committed,
-    /// A change that was asked for is done.
+    /// The requested topology change succeeded.
     Changed,
-    /// The queue of [`NativeLink::declare`] is there, with this name.
+    /// [`NativeLink::declare`] succeeded. Contains the queue's name.
     Declared(String),
-    /// It was refused, for this reason, and the channel is gone; the connection is there, for [`Link::reopen`].
+    /// The broker refused a request for this reason and closed the channel. The connection stays open for
+    /// [`Link::reopen`].
     Refused(String),
 }
 
-/// A message as it arrived.
+/// A message received from the broker.
 #[derive(Debug)]
 pub struct Incoming {
-    /// The number of the channel's consumer that it came through.
+    /// The number of the consumer on this channel that received the message.
     pub consumer: usize,
     pub tag: u64,
     pub redelivered: bool,
-    /// From the `x-delivery-count` header.
+    /// The value of the `x-acquired-count` header.
     pub delivery_count: Option<u32>,
     pub properties: BasicProperties,
     pub body: Vec<u8>,
 }
 
-/// A live channel. All calls but [`Link::next`] return at once; what they cause arrives as a [`LinkEvent`].
+/// An open AMQP channel. Commands return immediately, and [`Link::next`] yields their results as [`LinkEvent`]s.
 pub enum Link {
     Native(NativeLink),
     Lapin(LapinLink),
@@ -111,7 +112,8 @@ impl Link {
     /// Connects to `address` and prepares the channel.
     ///
     /// # Errors
-    /// In words, for the history: refused, timed out, reset, or closed by the broker with its reason.
+    /// Returns a description for the history if the connection is refused, times out, is reset or is closed by the
+    /// broker.
     pub async fn open<P: Platform>(
         kind: ClientKind,
         platform: &P,
@@ -124,7 +126,7 @@ impl Link {
         }
     }
 
-    /// Publishes a message; gives the publish's tag.
+    /// Publishes a message and returns its confirm tag.
     pub fn publish(&mut self, route: &Route, properties: BasicProperties, body: Vec<u8>) -> u64 {
         match self {
             Self::Native(link) => link.publish(route, properties, &body),
@@ -132,18 +134,18 @@ impl Link {
         }
     }
 
-    /// Consumers that start from now on ask for this priority.
+    /// Sets the `x-priority` of consumers started after this call.
     ///
     /// # Panics
-    /// For lapin: whoever has a priority uses the native client.
+    /// On a lapin link. Only the native client supports this.
     pub fn set_consumer_priority(&mut self, priority: i32) {
         match self {
             Self::Native(link) => link.set_consumer_priority(priority),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// Starts consumer 0.
+    /// Starts the channel's main consumer, which has number 0.
     pub fn consume(&mut self, queue: &str, no_ack: bool) {
         match self {
             Self::Native(link) => link.consume(0, queue, no_ack),
@@ -151,18 +153,18 @@ impl Link {
         }
     }
 
-    /// Starts one more consumer on the channel, with manual acks.
+    /// Starts an additional consumer on the channel, with manual acks.
     ///
     /// # Panics
-    /// For lapin: whoever has several consumers uses the native client.
+    /// On a lapin link. Only the native client supports this.
     pub fn consume_too(&mut self, number: usize, queue: &str) {
         match self {
             Self::Native(link) => link.consume(number, queue, false),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// Asks for one message; at most one get may be under way.
+    /// Sends `basic.get`. At most one get may be in flight.
     pub fn get(&mut self, queue: &str, no_ack: bool) {
         match self {
             Self::Native(link) => link.get(queue, no_ack),
@@ -177,30 +179,30 @@ impl Link {
         }
     }
 
-    /// Gives back all that the channel holds (`basic.recover`).
+    /// Requeues all unacked deliveries of the channel (`basic.recover`).
     ///
     /// # Panics
-    /// For lapin: whoever does so uses the native client.
+    /// On a lapin link. Only the native client supports this.
     pub fn recover(&mut self) {
         match self {
             Self::Native(link) => link.recover(),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// Ends the channel, as faults want it; `body` is what breaks off in the middle, if anything is to. Nothing may be
-    /// published behind it unless the broker is to be the one that closes.
+    /// Closes the channel in the way that a fault specifies. For a close in the middle of a message, half of `body` is
+    /// sent first. Further publishes are allowed only if the fault makes the broker close the channel.
     ///
     /// # Panics
-    /// For lapin, which no scenario asks this of.
+    /// On a lapin link. Only the native client supports this.
     pub fn end_channel(&mut self, how: ChannelEnd, queue: &str, body: &[u8]) {
         match self {
             Self::Native(link) => link.end_channel(how, queue, body),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// Whether the channel takes publishes.
+    /// Returns whether the client may publish on the channel.
     pub fn takes_publishes(&self) -> bool {
         match self {
             Self::Native(link) => link.takes_publishes(),
@@ -208,7 +210,7 @@ impl Link {
         }
     }
 
-    /// Whether the channel has ended as [`Link::end_channel`] wanted it.
+    /// Returns whether the close started by [`Link::end_channel`] has completed.
     pub fn has_ended(&self) -> bool {
         match self {
             Self::Native(link) => link.has_ended(),
@@ -216,44 +218,44 @@ impl Link {
         }
     }
 
-    /// Opens a channel in the place of one that [`Link::end_channel`] ended.
+    /// Opens a new channel after [`Link::end_channel`] closed the previous one.
     ///
     /// # Panics
-    /// As above.
+    /// On a lapin link. Only the native client supports this.
     pub fn reopen(&mut self, setup: &LinkSetup) {
         match self {
             Self::Native(link) => link.reopen(setup),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// Asks for a change of queues, exchanges or bindings; one at a time, with nothing else under way on the channel.
+    /// Requests a change to a queue, exchange or binding. No other operation may be in flight on the channel.
     ///
     /// # Panics
-    /// For lapin: whoever changes something uses the native client.
+    /// On a lapin link. Only the native client supports this.
     pub fn ask(&mut self, request: &Request) {
         match self {
             Self::Native(link) => link.ask(request),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// A further channel of the same connection; [`LinkEvent::Reopened`] tells when it is ready.
+    /// Opens another channel on the same connection. It emits [`LinkEvent::Reopened`] when it is ready.
     ///
     /// # Panics
-    /// For lapin: whoever has several channels uses the native client.
+    /// On a lapin link. Only the native client supports this.
     pub fn sibling(&self, setup: &LinkSetup) -> Self {
         match self {
             Self::Native(link) => Self::Native(link.sibling(setup)),
-            Self::Lapin(_) => unreachable!("no scenario asks lapin for this"),
+            Self::Lapin(_) => unreachable!("only the native client supports this operation"),
         }
     }
 
-    /// Ends the connection without a goodbye, for all its channels.
+    /// Drops the connection and all its channels without a close handshake.
     pub fn hang_up(&self) {
         match self {
             Self::Native(link) => link.hang_up(),
-            // It has one channel, and ends with it.
+            // A lapin connection has only one channel, and closes when the link is dropped.
             Self::Lapin(_) => {}
         }
     }
@@ -265,7 +267,7 @@ impl Link {
         }
     }
 
-    /// Ends consumer 0; [`LinkEvent::Cancelled`] tells when. For lapin nothing happens.
+    /// Cancels consumer 0. [`LinkEvent::Cancelled`] reports completion. Does nothing on a lapin link.
     pub fn cancel(&mut self) {
         match self {
             Self::Native(link) => link.cancel(),
@@ -273,8 +275,8 @@ impl Link {
         }
     }
 
-    /// Says goodbye properly, for its channel only if others use the connection, and waits until the broker has
-    /// answered or the connection is lost. Whether it has answered.
+    /// Closes the connection cleanly, or only the channel if the connection is shared. Returns `true` when the broker
+    /// confirms the close, or `false` if the connection is lost first.
     pub async fn close(&mut self) -> bool {
         match self {
             Self::Native(link) => link.close().await,

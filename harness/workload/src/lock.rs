@@ -1,9 +1,9 @@
-//! Clients that use a queue of one message as a lock: who has the message has the lock.
+//! Clients that use a queue with one message as a lock. The client that holds the unacked message holds the lock.
 //!
-//! The seeder puts the message there, once: a second attempt could make two of it. A locker takes it, with a get or
-//! through a consumer with a prefetch of 1, holds it for a while, and gives it back with a nack or a reject. It knows
-//! no more than a client can: as long as its channel lives it believes that it holds what it took, whatever the broker
-//! has made of it meanwhile.
+//! The seeder publishes the message once, because a retry could duplicate it. A locker acquires it with a get or with a
+//! consumer that has a prefetch of 1. It holds the message for a while, then requeues it with a nack or a reject. Like
+//! a real client, it assumes that it holds the lock while its channel is open, even if the broker has requeued the
+//! message.
 
 use std::{rc::Rc, time::Duration};
 
@@ -22,18 +22,18 @@ use super::{
 pub struct LockerPlan {
     pub role: Role,
     pub take: Take,
-    /// From taking the lock to giving it back.
+    /// How long the client holds the lock.
     pub hold: Spread<Duration>,
-    /// From a get that found nothing, or from giving back, to the next get.
+    /// The delay before the next get, after an empty reply or after releasing the lock.
     pub retry: Spread<Duration>,
-    /// A get that waits longer counts as unknown, and the connection as broken.
+    /// If a get has no reply within this time, its outcome is unknown and the connection is dropped.
     pub timeout: Duration,
 }
 
-/// The body of the message that is the lock, in bytes.
+/// The body size of the lock message, in bytes.
 const LOCK_BYTES: usize = 80;
 
-/// Puts the one message into the queue, and learns what became of it.
+/// Publishes the lock message once and records the outcome.
 pub async fn seed<P: Platform>(platform: P, role: Role, floor: Rc<Floor>) {
     let mut hop = 0;
     let Some((mut link, channel, _)) = role.connect(&platform, &floor, &mut hop, Phase::Settle).await else { return };
@@ -55,7 +55,7 @@ pub async fn seed<P: Platform>(platform: P, role: Role, floor: Rc<Floor>) {
     open.lost(reason.unwrap_or_else(|| "the lock is in its queue".into()));
 }
 
-/// Takes the lock and gives it back, over and over, until the load ends.
+/// Acquires and releases the lock repeatedly until the load ends.
 pub async fn run<P: Platform>(platform: P, plan: LockerPlan, floor: Rc<Floor>) {
     let mut hop = 0;
     while let Some((mut link, channel, _)) = plan.role.connect(&platform, &floor, &mut hop, Phase::Settle).await {
@@ -69,10 +69,10 @@ pub async fn run<P: Platform>(platform: P, plan: LockerPlan, floor: Rc<Floor>) {
     }
 }
 
-/// What a locker is about.
+/// The state of a lock client.
 #[derive(Clone, Copy)]
 enum State {
-    /// Waits until it may ask again (with a get), or to be given the lock (as a consumer).
+    /// The client does not hold the lock. It sends its next get at `until` or, as a consumer, waits for a delivery.
     Free {
         until: Duration,
     },
@@ -94,7 +94,7 @@ struct Locker<'a, P: Platform> {
 }
 
 impl<P: Platform> Locker<'_, P> {
-    /// Works over one channel until it is lost or the load ends; tells why it ended.
+    /// Acquires and releases the lock on one channel until the channel closes or the load ends. Returns the reason.
     async fn work(mut self, link: &mut Link) -> String {
         let (channel, queue) = (self.channel, self.plan.role.queue);
         let name = &self.plan.role.setup.queue;
@@ -147,8 +147,8 @@ impl<P: Platform> Locker<'_, P> {
                     LinkEvent::Delivered(incoming) => {
                         let delivery = delivery(&incoming);
                         self.floor.recorder.record(EventKind::Deliver { channel, queue, delivery });
-                        // It can have the lock twice at a time only if the broker took it back from this channel and
-                        // gave it to it again: the first one is not its own any more.
+                        // If the client already holds the lock, the broker has requeued and redelivered the message.
+                        // The new delivery replaces the old one.
                         state = self.taken(&incoming);
                     }
                     LinkEvent::Closed(reason) => return reason,

@@ -1,4 +1,4 @@
-//! Policies: rules of queues that an operator lays down, where a scenario asks for it (`by-policy`).
+//! Builds broker policies for the queues that set `by-policy` in the scenario.
 
 use amq_protocol::types::AMQPValue;
 use ferret_scenario::{QueueKind, Scenario};
@@ -7,16 +7,17 @@ use warren_platform::NodeId;
 
 use super::letters::{DECLARED_ONLY, words};
 
-/// No queue of a test has as many bytes or messages, so that a limit from here on says nothing.
+/// A length or byte limit that no test queue reaches, so it has no effect.
 const NEVER_REACHED: u64 = 1 << 50;
 
-/// What has RabbitMQ mirror a classic queue. Warren, whose queues have replicas anyway, takes no notice.
+/// The policy keys that make RabbitMQ mirror a classic queue. Warren ignores them because its queues are always
+/// replicated.
 pub const MIRRORED: [(&str, &str); 2] = [("ha-mode", "all"), ("ha-sync-mode", "automatic")];
 
-/// The scenario's policies by their names, as RabbitMQ's API takes them.
+/// Returns the scenario's policies as (name, JSON) in the format of RabbitMQ's API.
 ///
-/// Each node starts with limits of its own that no queue reaches: whenever one starts, the policies of the cluster
-/// change, and what they say about messages does not.
+/// Each node uses a different unreachable length limit. Starting a node therefore changes the cluster's policies
+/// without affecting any message.
 pub fn policies(scenario: &Scenario, node: NodeId) -> Vec<(String, Json)> {
     let names: Vec<String> = scenario.queues.iter().map(|queue| queue.name.clone()).collect();
     let ruled = scenario.queues.iter().filter(|queue| queue.rules.by_policy);
@@ -37,7 +38,7 @@ pub fn policies(scenario: &Scenario, node: NodeId) -> Vec<(String, Json)> {
     policy.collect()
 }
 
-/// The same as a file of definitions; `None` if there are none.
+/// Returns the scenario's policies as a definitions file, or `None` if there are none.
 pub fn definitions(scenario: &Scenario, node: NodeId) -> Option<Json> {
     let policies = policies(scenario, node).into_iter().map(|(name, mut policy)| {
         policy["name"] = name.into();
@@ -75,7 +76,7 @@ mod tests {
             [cluster]
             nodes = 3
         "#;
-        let scenario = Scenario::parse("policies.toml", text).expect("it is sound");
+        let scenario = Scenario::parse("policies.toml", text).expect("the scenario is valid");
         let [(name, policy)] = &policies(&scenario, NodeId(2))[..] else { panic!("one queue has a policy") };
         assert_eq!((name.as_str(), &policy["pattern"]), ("ferret-jobs.new", &json!("^jobs\\.new$")));
         let definition = json!({

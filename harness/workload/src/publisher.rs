@@ -1,4 +1,5 @@
-//! A publisher with confirms: pipelined, at a steady rate, and honest about what it does not know.
+//! A publisher that pipelines messages at a steady rate and uses publisher confirms. A publish without a reply is
+//! recorded as unknown.
 
 mod stalled;
 
@@ -28,7 +29,7 @@ use super::{
     link::{Link, LinkEvent, Route},
 };
 
-/// A publisher that was held up sends at most this much of its arrears at once.
+/// After a delay, a publisher catches up on at most this much of its schedule in one burst.
 const ARREARS_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
@@ -37,38 +38,40 @@ pub struct PublisherPlan {
     pub route: Route,
     /// The route's exchange, unless it is the default one.
     pub exchange: Option<ExchangeId>,
-    /// How many channels its connection has; they share the work.
+    /// The number of channels on the connection. They share the publish rate.
     pub channels: u32,
     /// Time from one publish to the next.
     pub interval: Duration,
-    /// The last sequence that it begins; retries are not counted. `None` is no limit.
+    /// The number of messages to publish, excluding retries. `None` is unlimited.
     pub messages: Option<u64>,
     /// Bytes per message.
     pub body: Spread<u64>,
     /// Whether messages have properties that must arrive as they were sent.
     pub properties: bool,
-    /// That of messages without such properties.
+    /// The message priority. Applies only if `properties` is false.
     pub priority: u8,
-    /// Further headers of each.
+    /// Additional headers for every message.
     pub headers: FieldTable,
-    /// In milliseconds, as AMQP has it.
+    /// The per-message TTL in milliseconds, as the string that AMQP requires.
     pub expiration: Option<String>,
-    /// How long into the load it begins, and how long its rate grows from then on.
+    /// When the publisher starts, measured from the start of the load. `ramp` is how long it then takes to reach its
+    /// full rate.
     pub start: Option<Duration>,
     pub ramp: Option<Duration>,
-    /// Publishes without an outcome at any time, at most.
+    /// The maximum number of unconfirmed publishes.
     pub in_flight: usize,
-    /// Whether a publish of unknown or negative outcome is tried again, as a new attempt.
+    /// Whether a nacked publish, or one with an unknown outcome, is retried as a new attempt.
     pub retry: bool,
-    /// A publish that waits longer for its outcome counts as unknown, and the connection as broken.
+    /// If a publish gets no outcome within this time, its outcome is unknown and the connection is dropped.
     pub timeout: Duration,
-    /// The last sequence published. It outlasts the process: a client that comes back does not count from 1 again.
+    /// The last sequence number published. Preserved across client restarts, so numbers are not reused.
     pub sequence_last: Rc<Cell<u64>>,
     pub conduct: Rc<Conduct>,
 }
 
 impl PublisherPlan {
-    /// Puts the routing key into a BCC header; `only` there, if the message's own is to name no queue.
+    /// Copies the routing key into a `BCC` header. With `only`, also clears the routing key, so that only the header
+    /// routes the message.
     pub fn copy_blindly(&mut self, only: bool) {
         let keys = vec![AMQPValue::LongString(self.route.key.as_str().into())];
         self.headers.insert("BCC".into(), AMQPValue::FieldArray(keys.into()));
@@ -92,17 +95,17 @@ struct Publisher<P: Platform> {
     plan: PublisherPlan,
     floor: Rc<Floor>,
     chance: Pcg64,
-    /// Sequences to try again, with the number of the next attempt.
+    /// Publishes to retry, as (sequence number, next attempt).
     again: VecDeque<(u64, u32)>,
-    /// The broker has asked to hold back.
+    /// Whether the broker has blocked the connection (`connection.blocked`).
     blocked: bool,
     /// The first channel has stalled, so the others must leave the connection too.
     leaving: Rc<Cell<bool>>,
 }
 
-/// How the work over a channel ended, and why.
+/// Why the publisher stopped using a channel.
 enum Over {
-    /// The channel is gone; the connection stays.
+    /// The channel closed, but the connection is still open.
     Channel(String),
     Connection(String),
     /// The publisher leaves the channel open, with these publishes unanswered.
@@ -111,14 +114,15 @@ enum Over {
     Done,
 }
 
-/// How the work on a link ended.
+/// Why the publisher stopped using a link.
 enum LinkEnd {
     Done,
     Broken,
     Stalled(StalledChannel),
 }
 
-/// Publishes without an outcome, by tag. Those that a crash leaves behind are unknown.
+/// Publishes that await an outcome, by tag. On drop, such as in a client crash, the remaining outcomes are recorded as
+/// unknown.
 pub(super) struct Outstanding {
     floor: Rc<Floor>,
     by_tag: BTreeMap<u64, Waiting>,
@@ -133,18 +137,19 @@ impl Outstanding {
         self.by_tag.insert(tag, waiting);
     }
 
-    /// Since when the first of them waits.
+    /// Returns when the oldest outstanding publish was sent.
     pub(super) fn oldest(&self) -> Option<Duration> {
         self.by_tag.first_key_value().map(|(_, waiting)| waiting.since)
     }
 
-    /// A message came back as unroutable; its outcome follows.
+    /// Marks a publish as returned (unroutable). Its confirm arrives later.
     pub(super) fn returned(&mut self, message: Option<MessageId>) {
         let waiting = self.by_tag.values_mut().find(|waiting| Some(waiting.message) == message);
         waiting.into_iter().for_each(|waiting| waiting.returned = true);
     }
 
-    /// Records the outcome of the publish with this tag, and gives it; `None` if there is none that waits.
+    /// Records and returns the outcome of the publish with `tag`. If no such publish is outstanding, records a stray
+    /// reply and returns `None`.
     pub(super) fn answered(&mut self, tag: u64, outcome: PublishOutcome, channel: ChannelId) -> Option<PublishOutcome> {
         let Some(Waiting { message, returned, .. }) = self.by_tag.remove(&tag) else {
             self.floor.recorder.record(EventKind::Stray { channel, what: Stray::Outcome { tag, outcome } });
@@ -168,7 +173,7 @@ impl Drop for Outstanding {
 pub(super) struct Waiting {
     message: MessageId,
     since: Duration,
-    /// It came back as unroutable.
+    /// Whether the broker returned the message as unroutable.
     returned: bool,
 }
 
@@ -216,14 +221,14 @@ impl<P: Platform> Publisher<P> {
                 }
             }
             for sibling in siblings {
-                // An error means that it is gone, which is what is waited for.
+                // An error also means that the task has ended.
                 let _ = sibling.await;
             }
             platform.sleep(RECONNECT_PAUSE).await;
         }
     }
 
-    /// The same publisher on another channel.
+    /// Creates a copy of this publisher for another channel of the connection.
     fn sibling(&self) -> Self {
         Self {
             platform: self.platform.clone(),
@@ -236,7 +241,7 @@ impl<P: Platform> Publisher<P> {
         }
     }
 
-    /// Publishes over one channel after the other, as long as the connection lasts.
+    /// Publishes until the connection ends, and reopens the channel whenever it closes.
     async fn work(&mut self, link: &mut Link, mut channel: ChannelId, node: NodeId) -> LinkEnd {
         let floor = self.floor.clone();
         loop {
@@ -267,7 +272,7 @@ impl<P: Platform> Publisher<P> {
         }
     }
 
-    /// Opens a channel in the place of one that ended. Whether there is one.
+    /// Opens a new channel to replace `ended`. Returns whether that succeeded.
     async fn reopen(&mut self, link: &mut Link, ended: ChannelId) -> bool {
         let declaring = self.plan.role.declaring(&self.floor);
         link.reopen(&self.plan.role.setup);
@@ -290,7 +295,7 @@ impl<P: Platform> Publisher<P> {
                 LinkEvent::Closed(_) => return false,
                 LinkEvent::Blocked => self.blocked = true,
                 LinkEvent::Unblocked => self.blocked = false,
-                // Nothing that the channel published is open any more.
+                // The closed channel has no outstanding publishes, so any reply is a stray.
                 LinkEvent::Outcome { tag, outcome } => self.stray(ended, Stray::Outcome { tag, outcome }),
                 LinkEvent::Returned(body) => self.stray(ended, Stray::Return { message: body::decode(&body) }),
                 _ => {}
@@ -298,7 +303,7 @@ impl<P: Platform> Publisher<P> {
         }
     }
 
-    /// Publishes over one channel until it is lost or all is done; tells why it ended.
+    /// Publishes on one channel until it closes or the load ends. Returns the reason.
     async fn publish_over(&mut self, link: &mut Link, channel: ChannelId) -> Over {
         let mut left = Outstanding::new(&self.floor);
         let outstanding = &mut left.by_tag;
@@ -311,7 +316,7 @@ impl<P: Platform> Publisher<P> {
         let over = loop {
             let now = self.platform.now();
             let loading = self.floor.phase.get() == Phase::Load && !self.floor.is_past(self.plan.role.until);
-            // Who is blocked waits to hear that it is no more, as long as anybody waits for it.
+            // A blocked publisher waits for `connection.unblocked`, at most until the drain begins.
             let held_back = self.blocked && self.floor.phase.get() < Phase::Drain;
             if !loading && outstanding.is_empty() && !held_back {
                 link.close().await;
@@ -394,7 +399,7 @@ impl<P: Platform> Publisher<P> {
         over
     }
 
-    /// Time to the next publish: longer while the rate grows.
+    /// Returns the time between publishes, which is longer during the ramp-up.
     fn interval(&self) -> Duration {
         let since = self.floor.load_lasts().saturating_sub(self.plan.start.unwrap_or_default());
         match self.plan.ramp {
@@ -405,20 +410,22 @@ impl<P: Platform> Publisher<P> {
         }
     }
 
-    /// Whether one more publish may be made while so many have no outcome.
+    /// Returns whether flow control allows another publish while `open` publishes are unconfirmed.
     fn may_publish(&self, open: usize) -> bool {
         !self.blocked && open < self.plan.in_flight
     }
 
-    /// The same where a fault has it ignore its limits. Even then it waits for a commit, as every library does.
+    /// Returns whether to publish now, because flow control allows it or a fault overrides flow control. Like real
+    /// libraries, the publisher always waits for a pending commit.
     fn will_publish(&self, open: usize) -> bool {
         self.may_publish(open) || self.plan.conduct.ignores_flow() && (open == 0 || !self.plan.role.setup.transactions)
     }
 
-    /// Right behind a publish, so that one at least has no answer yet. Whether it is to end.
+    /// Starts closing the channel if a fault requires it now, and returns whether it did. Called right after a publish,
+    /// so that at least one publish is unconfirmed.
     fn end_channel_if_bidden(&self, link: &mut Link, now: Duration) -> bool {
         let Some(how) = self.plan.conduct.take_end(now) else { return false };
-        // What breaks off was never published: nobody may ever receive it.
+        // The truncated message is not recorded as published, so any delivery of it is a violation.
         let sequence = self.plan.sequence_last.get() + 1;
         let message = MessageId { publisher: self.plan.role.client, sequence, attempt: 0 };
         link.end_channel(how, &self.plan.role.setup.queue, &body::encode(message, BODY_BYTES_MIN));
@@ -456,7 +463,7 @@ impl<P: Platform> Publisher<P> {
         (tag, message)
     }
 
-    /// The properties, with what these publishers ask of exchanges and queues.
+    /// Adds the plan's headers and per-message TTL to `properties`.
     fn with_requests(&self, mut properties: BasicProperties) -> BasicProperties {
         if !self.plan.headers.inner().is_empty() {
             let mut headers = properties.headers().clone().unwrap_or_default();

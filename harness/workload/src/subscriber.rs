@@ -1,8 +1,9 @@
-//! Clients with a temporary queue of their own, as RPC and publish/subscribe have them.
+//! Clients that use their own temporary queue, as in RPC and publish/subscribe.
 //!
-//! In each round a subscriber declares a queue and consumes from it. A second connection, to the next node, publishes
-//! to it and probes it with a passive declare. Then the consumer's connection ends, and the second one probes until the
-//! queue is gone. Like most applications, a subscriber has no timeout: it waits for as long as its connections live.
+//! In each round, a subscriber declares a queue and consumes from it. A second connection, to the next node, publishes
+//! to the queue and probes it with a passive declare. The consumer's connection then closes, and the second connection
+//! probes until the queue is deleted. Like most applications, a subscriber has no timeout: it waits as long as its
+//! connections are open.
 
 use std::{
     cell::Cell,
@@ -31,27 +32,27 @@ use super::{
 };
 
 const BODY_BYTES: usize = 80;
-/// The most publishes without an outcome.
+/// The maximum number of unconfirmed publishes.
 const IN_FLIGHT_MAX: usize = 100;
 const DIRECT_REPLY: &str = "amq.rabbitmq.reply-to";
-/// Half of the queues are bound to it, and get their messages that way.
+/// Half of the temporary queues are bound to this exchange and receive their messages through it.
 const EXCHANGE: &str = "amq.direct";
 
 #[derive(Clone)]
 pub struct SubscriberPlan {
     pub role: Role,
-    /// The load begins with the first publish of other clients.
+    /// Whether to wait until another client's first publish starts the load.
     pub awaits_load: bool,
-    /// Each round draws one.
+    /// The kinds of temporary queue to use. Each round picks one at random.
     pub kinds: Vec<Kind>,
     /// For how long messages are published to a queue.
     pub stay: Spread<Duration>,
     pub interval: Duration,
-    /// The number of its last message. It outlives the client's process.
+    /// The number of the subscriber's last message. Preserved across client restarts.
     pub number_last: Rc<Cell<u64>>,
 }
 
-/// Plays round after round until the load ends.
+/// Creates and uses one temporary queue after another until the load ends.
 pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, floor: Rc<Floor>) {
     let _busy = Busy::new(&floor);
     let Role { choose, setup, .. } = &plan.role;
@@ -75,7 +76,7 @@ pub async fn run<P: Platform>(platform: P, plan: SubscriberPlan, floor: Rc<Floor
     }
 }
 
-/// The life of one queue. Errors say why it was broken off.
+/// The lifecycle of one temporary queue. Its methods return `Err` with the reason if the round is aborted.
 struct Round<'a, P: Platform> {
     platform: &'a P,
     plan: &'a SubscriberPlan,
@@ -107,7 +108,8 @@ impl<P: Platform> Round<'_, P> {
             }));
             answer(&mut self.owner, |event| matches!(event, LinkEvent::Changed).then_some(())).await?;
         }
-        // A probe is a use. That of an expiring queue comes first, so that only its consumer keeps it.
+        // A passive declare resets the expiry timer. Probe an expiring queue first, so that afterwards only its
+        // consumer keeps it alive.
         if self.kind.expires() {
             self.probe(&name).await?;
         }
@@ -131,7 +133,7 @@ impl<P: Platform> Round<'_, P> {
         Ok(())
     }
 
-    /// Declares the queue and consumes from it; gives its name.
+    /// Declares the queue, starts consuming from it and returns its name.
     async fn subscribe(&mut self, suffix: u64) -> Result<String, String> {
         let Role { client, setup, .. } = &self.plan.role;
         let name = match self.kind {
@@ -156,7 +158,8 @@ impl<P: Platform> Round<'_, P> {
         Ok(name)
     }
 
-    /// Only the recipient of a request learns where direct replies go, so the owner sends itself one.
+    /// Returns the direct reply-to address. Only the recipient of a request sees this address, so the owner sends a
+    /// request to itself.
     async fn reply_address(&mut self) -> Result<String, String> {
         self.consume(DIRECT_REPLY).await?;
         let requests = declared(&mut self.owner, Declare { exclusive: true, ..Declare::default() }).await?;
@@ -179,8 +182,8 @@ impl<P: Platform> Round<'_, P> {
         answer(&mut self.owner, |event| matches!(event, LinkEvent::Consuming(_)).then_some(())).await
     }
 
-    /// Publishes for a while, and waits for all that is not nacked. After a return it waits for the word that its
-    /// consumer is gone.
+    /// Publishes for `stay`, then waits for the delivery of every message that was not nacked. If a message is
+    /// returned, waits until the broker cancels the consumer.
     async fn publish_and_receive(&mut self, route: &Route, stay: Duration) -> Result<(), String> {
         let mut next = self.platform.now();
         let until = next + stay;
@@ -224,7 +227,7 @@ impl<P: Platform> Round<'_, P> {
         }
     }
 
-    /// Gives the publish's tag and the message's number.
+    /// Publishes the next message. Returns its confirm tag and message number.
     fn publish(&mut self, route: &Route) -> (u64, u64) {
         let number = self.plan.number_last.get() + 1;
         self.plan.number_last.set(number);
@@ -280,7 +283,7 @@ impl<P: Platform> Drop for Round<'_, P> {
     }
 }
 
-/// The name that the broker answers a declaration with.
+/// Declares a queue, and returns the name in the broker's reply.
 async fn declared(link: &mut NativeLink, declare: Declare) -> Result<String, String> {
     link.declare(declare);
     answer(link, |event| if let LinkEvent::Declared(name) = event { Some(name) } else { None }).await

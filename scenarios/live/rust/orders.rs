@@ -1,16 +1,18 @@
-//! Tests that break things: an order outlives the node that took it.
+//! A test that injects its own fault: a confirmed order must survive the loss of the queue leader.
 //!
-//!     ferret live builtin:live/from-tests.toml -- cargo test --test orders
+//! ```sh
+//! ferret live builtin:live/from-tests.toml -- cargo test --test orders
+//! ```
 //!
-//! For the folder `tests` of a package with these dev-dependencies: lapin, serde_json, tokio (features macros and rt),
-//! ureq (feature json). AMQP_URLS and FERRET_URL come from Ferret.
+//! Copy this file to the `tests` directory of a package with these dev-dependencies: lapin, serde_json, tokio (features
+//! macros and rt), ureq (feature json). Ferret sets AMQP_URLS and FERRET_URL.
 
 use std::{env, time::Duration};
 
 use lapin::{options::*, types::FieldTable, BasicProperties, Channel, Connection, ConnectionProperties};
 use serde_json::{json, Value};
 
-/// Asks Ferret for something; a step makes it a POST.
+/// Calls Ferret's HTTP API: a POST with `step` as the body, or a GET if there is no step.
 fn ferret(path: &str, step: Option<Value>) -> Value {
     let url = env::var("FERRET_URL").unwrap() + path;
     let answer = match step {
@@ -20,7 +22,7 @@ fn ferret(path: &str, step: Option<Value>) -> Value {
     answer.unwrap().body_mut().read_json().unwrap()
 }
 
-/// A channel through whichever node answers first.
+/// Opens a channel on the first node in AMQP_URLS that accepts a connection.
 async fn channel() -> Channel {
     for url in env::var("AMQP_URLS").unwrap().split(',') {
         if let Ok(connection) = Connection::connect(url, ConnectionProperties::default()).await {

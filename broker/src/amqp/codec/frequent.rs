@@ -12,12 +12,12 @@ use amq_protocol::{
 };
 use bytes::Buf;
 
-/// Class and method.
+/// The class id and method id, in wire encoding.
 const PUBLISH: [u8; 4] = [0, 60, 0, 40];
 const DELIVER: [u8; 4] = [0, 60, 0, 60];
 const ACK: [u8; 4] = [0, 60, 0, 80];
 
-/// The method, if `payload` is one of the three and nothing more.
+/// Decodes `payload` if it is exactly one `basic.publish`, `basic.deliver` or `basic.ack`.
 pub(super) fn read(payload: &[u8]) -> Option<AMQPClass> {
     let (&id, mut fields) = payload.split_first_chunk()?;
     let rest = &mut fields;
@@ -48,7 +48,7 @@ fn read_string(rest: &mut &[u8]) -> Option<ShortString> {
     str::from_utf8(text).ok().map(ShortString::from)
 }
 
-/// Appends `method`, if it is one of the three; whether it did.
+/// Appends `method` if it is `basic.publish`, `basic.deliver` or `basic.ack`. Returns false for other methods.
 pub(super) fn write(out: &mut Vec<u8>, method: &AMQPClass) -> bool {
     match method {
         AMQPClass::Basic(AMQPMethod::Publish(Publish { exchange, routing_key, mandatory, immediate })) => {

@@ -53,7 +53,7 @@ fn a_wrong_type_and_a_wrong_end_octet_are_refused() {
     assert_eq!(decode_all(&[FRAME_HEARTBEAT, 0, 0, 0, 0, 0, 0, 0xcd]), Err(FrameError::BadEnd(0xcd)));
 }
 
-/// The protocol forbids it, RabbitMQ does not mind, and a binary correlation id may have one.
+/// AMQP forbids zero octets in short strings, but RabbitMQ accepts them and binary correlation ids can contain them.
 #[test]
 fn a_zero_octet_in_a_short_string_is_passed_on() {
     let binary = BasicProperties::default().with_correlation_id("a\0b".into());
@@ -111,7 +111,7 @@ fn a_body_is_split_at_frame_max_and_put_together_again() {
     assert_eq!(joined, body);
 }
 
-/// Payloads that begin as something the parsers know, so that they get past the first bytes.
+/// Generates payloads with a valid prefix, so that parsing gets past the first bytes.
 fn plausible_payload() -> impl Strategy<Value = (u8, Vec<u8>)> {
     let class = prop_oneof![Just(10u8), Just(20), Just(40), Just(50), Just(60), Just(85), Just(90), any::<u8>()];
     let table_bytes = prop_oneof![Just(b'F'), Just(b'A'), Just(b'S'), Just(0u8), Just(1), Just(4), any::<u8>()];

@@ -1,7 +1,7 @@
-//! Which dead letter of a queue has yet to reach which target.
+//! Tracks which dead letters of a queue have yet to reach which target queues.
 //!
-//! Each target has a lane of its own. One that is full or does not answer holds up no other, and those that have a
-//! letter do not get it again. Only numbers are kept here: the letters stay in their queue.
+//! Each target is tracked separately, so a full or unresponsive target neither delays the others nor causes duplicates
+//! in them. Only message numbers are kept here. The messages stay in their queue.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,48 +11,49 @@ use std::{
 
 use crate::{platform::GroupId, queue::MessageNumber};
 
-/// So many new letters make a round, and so many of each lane.
+/// The maximum number of new dead letters in a round, and of retries for each target.
 const BATCH: usize = 64;
 
-/// How long to wait for room in a queue that refused a message.
+/// How long to wait before retrying a full queue that refused a message.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// About so many letters without a route are tried again in each such pause.
+/// The approximate number of unroutable dead letters retried per `FULL_PAUSE`.
 const UNROUTED_TRIES: usize = 1000;
 
 #[derive(Default)]
 pub(super) struct Progress {
     letters: BTreeMap<MessageNumber, Letter>,
-    /// Those that were in no round yet, or were left for the next.
+    /// Dead letters that have not been in a round yet, or were deferred to the next round.
     new: BTreeSet<MessageNumber>,
-    /// Those that may have arrived everywhere.
+    /// Dead letters to check for completion at the end of the round.
     touched: BTreeSet<MessageNumber>,
     lanes: BTreeMap<GroupId, Lane>,
-    /// Those that must arrive and have no route, by when they are tried again.
+    /// Unroutable dead letters that must not be dropped, ordered by retry time.
     unrouted: BTreeSet<(Duration, MessageNumber)>,
 }
 
 #[derive(Default)]
 struct Letter {
-    /// The queues that have it, or in whose lanes it is.
+    /// The target queues that have received this dead letter or for which it is pending.
     targets: BTreeSet<GroupId>,
-    /// In how many lanes it is.
+    /// The number of targets that have yet to receive this dead letter.
     open: usize,
 }
 
 #[derive(Default)]
 struct Lane {
-    /// By the operations that have no answer yet.
+    /// Dead letters in flight to the target, by the sequence number of their operation.
     sent: BTreeMap<u64, MessageNumber>,
     waiting: BTreeSet<MessageNumber>,
-    /// Nothing is sent before this time; zero if the target has refused nothing.
+    /// Nothing is sent to the target before this time. Zero if the target has never been paused.
     paused_until: Duration,
-    /// Nothing is sent in this round.
+    /// Nothing is sent to the target in the current round.
     held: bool,
 }
 
 impl Progress {
-    /// Takes note of what is new among all dead letters of the queue, which is mostly at their end.
+    /// Starts tracking the dead letters in `all` that are not tracked yet. Searches from the end, where new entries
+    /// usually are.
     pub(super) fn learn(&mut self, all: impl DoubleEndedIterator<Item = MessageNumber> + ExactSizeIterator) {
         let unknown = all.len().saturating_sub(self.letters.len());
         let new: Vec<_> = all.rev().filter(|number| !self.letters.contains_key(number)).take(unknown).collect();
@@ -60,14 +61,15 @@ impl Progress {
         self.new.extend(new);
     }
 
-    /// Begins a round: the letters to route, for the first time or again, since bindings may have changed.
+    /// Starts a round and returns the dead letters to route. Retries are routed again, because bindings may have
+    /// changed.
     pub(super) fn next_round(&mut self, now: Duration) -> BTreeSet<MessageNumber> {
         self.lanes.retain(|_, lane| !lane.sent.is_empty() || !lane.waiting.is_empty());
         let mut round: BTreeSet<_> = iter::from_fn(|| self.new.pop_first()).take(BATCH).collect();
         for (target, lane) in &mut self.lanes {
             lane.held = !lane.sent.is_empty() || now < lane.paused_until;
             for number in iter::from_fn(|| lane.waiting.pop_first()).take(if lane.held { 0 } else { BATCH }) {
-                let letter = self.letters.get_mut(&number).expect("what is in a lane is known");
+                let letter = self.letters.get_mut(&number).expect("pending dead letters are tracked");
                 letter.targets.remove(target);
                 letter.open -= 1;
                 round.insert(number);
@@ -79,10 +81,10 @@ impl Progress {
         round
     }
 
-    /// A letter of this round is routed to `target`. If it is to go there now, `send` does that and gives the
-    /// operation's number, unless no answer is to be expected.
+    /// Records that a dead letter is routed to `target`, and calls `send` if it can be sent now. `send` returns the
+    /// operation's sequence number, or `None` if no outcome will follow.
     pub(super) fn route(&mut self, number: MessageNumber, target: GroupId, send: impl FnOnce() -> Option<u64>) {
-        let letter = self.letters.get_mut(&number).expect("what is in a round is known");
+        let letter = self.letters.get_mut(&number).expect("dead letters in a round are tracked");
         if !letter.targets.insert(target) {
             return;
         }
@@ -96,7 +98,7 @@ impl Progress {
         letter.open += 1;
     }
 
-    /// Keeps a letter of this round for a later one, unless some queue has it or is to get it.
+    /// Schedules a retry for an unroutable dead letter, unless it already has a target from an earlier round.
     pub(super) fn keep_unrouted(&mut self, number: MessageNumber, now: Duration) {
         if self.letters[&number].targets.is_empty() {
             let pauses = u32::try_from(1 + self.unrouted.len() / UNROUTED_TRIES).unwrap_or(u32::MAX);
@@ -105,12 +107,12 @@ impl Progress {
         }
     }
 
-    /// Takes a letter out of this round, and leaves it for the next.
+    /// Defers a dead letter to the next round.
     pub(super) fn defer(&mut self, number: MessageNumber) {
         self.new.insert(number);
     }
 
-    /// Sends nothing to `target` for a while.
+    /// Stops sending to `target` for `FULL_PAUSE`.
     pub(super) fn pause(&mut self, target: GroupId, now: Duration) {
         let lane = self.lanes.entry(target).or_default();
         if !mem::replace(&mut lane.held, true) {
@@ -118,32 +120,34 @@ impl Progress {
         }
     }
 
-    /// Whether something that was sent in this round has no answer yet.
+    /// Returns whether any publish sent in this round still awaits its outcome.
     pub(super) fn awaits_answers(&self) -> bool {
         self.lanes.values().any(|lane| !lane.held && !lane.sent.is_empty())
     }
 
     pub(super) fn arrived(&mut self, target: GroupId, sequence: u64) {
         if let Some(number) = self.lanes.get_mut(&target).and_then(|lane| lane.sent.remove(&sequence)) {
-            self.letters.get_mut(&number).expect("what is in a lane is known").open -= 1;
+            self.letters.get_mut(&number).expect("pending dead letters are tracked").open -= 1;
             self.touched.insert(number);
         }
     }
 
-    /// Whether it is the first refusal since the target's lane was empty.
+    /// Records that `target` refused a dead letter, and schedules a retry. Returns whether this is the first refusal
+    /// since the target last had nothing pending.
     pub(super) fn refused(&mut self, target: GroupId, sequence: u64, now: Duration) -> bool {
         let Some(lane) = self.lanes.get_mut(&target) else { return false };
         lane.waiting.extend(lane.sent.remove(&sequence));
         mem::replace(&mut lane.paused_until, now + FULL_PAUSE).is_zero()
     }
 
-    /// What was sent to the target is gone with it.
+    /// Treats all dead letters in flight to a deleted or lost target as delivered.
     pub(super) fn gone(&mut self, target: GroupId) {
         let sent: Vec<u64> = self.lanes.get(&target).iter().flat_map(|lane| lane.sent.keys().copied()).collect();
         sent.into_iter().for_each(|sequence| self.arrived(target, sequence));
     }
 
-    /// Ends a round: forgets the letters that have arrived everywhere, for their queue to do the same.
+    /// Ends a round. Removes and returns the dead letters that have reached all targets, so that the source queue can
+    /// drop them.
     pub(super) fn take_done(&mut self) -> Vec<MessageNumber> {
         let touched = mem::take(&mut self.touched).into_iter();
         let done: Vec<_> = touched.filter(|it| self.letters[it].open == 0 && !self.new.contains(it)).collect();
@@ -162,8 +166,8 @@ mod tests {
     const TROUBLED: GroupId = GroupId(3);
 
     proptest! {
-        /// In each round more letters come, and one target takes them, refuses them or says nothing. Where room is
-        /// `short`, only so many of a round go, and that target may be paused.
+        /// Each round adds dead letters, and one target accepts them, refuses them or does not respond. If `short` is
+        /// set, only part of each round is sent and that target may be paused.
         #[test]
         fn each_target_gets_each_letter_once_and_in_order_and_none_waits_for_another(
             rounds in vec((0..BATCH as u64, any::<Option<bool>>(), 1..2 * BATCH, any::<bool>()), 0..30),

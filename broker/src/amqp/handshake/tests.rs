@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, DuplexStream};
 use super::*;
 use crate::platform::{NodeId, real::RealPlatform};
 
-/// Lets in guest, and everybody into two virtual hosts. The client has a certificate of that name.
+/// Accepts the user `guest` and the virtual hosts "/" and "shop". The field is the name in the client's certificate.
 struct Guests(Option<&'static str>);
 
 impl Gate for Guests {
@@ -27,8 +27,8 @@ impl Gate for Guests {
     }
 }
 
-/// What became of a handshake with a client that first sends `header`, then answers `replies` one by one, and what
-/// the client received.
+/// Runs a handshake with a client that sends `header` and then `replies` in order. Returns the broker's result and the
+/// methods that the client received.
 fn shake(header: &[u8], replies: Vec<Method>) -> (Result<Agreed, HandshakeError>, Vec<Method>) {
     shake_with(Guests(None), header, replies)
 }

@@ -78,13 +78,15 @@ impl Entry {
         }
     }
 
+    /// Checks that all members have the feature level that the entry needs.
+    ///
     /// # Errors
-    /// If a member is not known to understand the entry.
+    /// Fails if a member's level is too low or unknown.
     pub(super) fn check_level<P: Platform>(&self, cluster: &Cluster<P>) -> Result<(), Refusal> {
         self.gated_operation(cluster).map_or(Ok(()), |operation| cluster.check_level(&operation))
     }
 
-    /// Reduces a virtual host to its name, which every member understands.
+    /// Removes the default queue type from a virtual host entry, so that older members can apply it.
     pub(super) fn drop_default_queue_type(&mut self) {
         if let Change::Vhost { default_queue_type, .. } = &mut self.change {
             *default_queue_type = None;

@@ -44,7 +44,7 @@ pub(super) enum List {
 }
 
 impl List {
-    /// In the order of import. Policies precede queues, so that no queue starts without its policy.
+    /// All lists, in import order. Policies precede queues, so that no queue starts without its policy.
     pub(super) const ALL: [Self; 10] = [
         Self::Vhosts,
         Self::Users,
@@ -176,7 +176,7 @@ impl<'a> Parser<'a> {
         self.entries.push(entry);
     }
 
-    /// `None` if the entry needs no change.
+    /// Validates an entry and returns the change that it makes, or `None` if no change is needed.
     fn change(&mut self, list: List, json: &mut Json) -> Result<Option<Change>, Answer> {
         let vhost = if list.has_vhost() { text(json, "vhost")? } else { String::new() };
         let access = |change| Some(Change::Meta(MetaOperation::Access(change)));
@@ -210,7 +210,7 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// An unsupported setting is skipped, and the virtual host is still created.
+    /// Parses a virtual host entry. Unsupported settings are skipped, and the virtual host is still created.
     fn vhost(&mut self, json: &mut Json) -> Result<Change, Answer> {
         let name = non_empty_name(json)?;
         let label = format!("vhost '{name}'");
@@ -226,7 +226,7 @@ impl<'a> Parser<'a> {
         Ok(Change::Vhost { name, default_queue_type })
     }
 
-    /// `limits` is an object, or a list of pairs in an export by `rabbitmqctl`.
+    /// Reports each limit as unsupported. `limits` is an object, or a list of pairs in an export by `rabbitmqctl`.
     fn skip_limits(&mut self, label: &str, limits: &Json) {
         let of_object = limits.as_object().into_iter().flatten().map(|(name, _)| name.as_str());
         let of_pairs = limits.as_array().into_iter().flatten().filter_map(|pair| pair[0].as_str());
@@ -291,7 +291,7 @@ fn set_policy(vhost: String, json: &Json, operator: bool) -> Result<Change, Answ
     Ok(Change::Meta(MetaOperation::SetPolicy { key, policy }))
 }
 
-/// `None` for the broker's own exchanges, which RabbitMQ does not import either.
+/// Parses an exchange entry. Returns `None` for predeclared exchanges, which RabbitMQ does not import either.
 fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
     let name = text(json, "name")?;
     if name.is_empty() || name.starts_with("amq.") {
@@ -306,14 +306,14 @@ fn exchange(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
     };
     let type_name = text_or(json, "type", "direct")?;
     let mut spec = spec.declared(&name, &type_name).map_err(|refusal| Answer::bad_request(refusal.text))?;
-    // Earlier builds exported it with its virtual host.
+    // Earlier builds exported the alternate exchange with a virtual host prefix.
     if let Some(alternate) = spec.alternate().map(|other| full_name(vhost, split(other).1)) {
         spec.arguments.insert(ALTERNATE_EXCHANGE.to_owned(), Value::text(&alternate));
     }
     Ok(Some(Change::Meta(MetaOperation::DeclareExchange { name: full_name(vhost, &name), spec })))
 }
 
-/// `None` for a binding of the default exchange, which is implicit.
+/// Parses a binding entry. Returns `None` for the implicit bindings of the default exchange.
 fn binding(vhost: &str, json: &Json) -> Result<Option<Change>, Answer> {
     let (source, destination) = (text(json, "source")?, full_name(vhost, &text(json, "destination")?));
     if source.is_empty() {
@@ -369,7 +369,7 @@ fn arguments(json: &Json) -> Result<Arguments, Answer> {
     }
 }
 
-/// RabbitMQ writes an empty table as `{}` or as `[]`.
+/// Returns whether `json` is an empty table, which RabbitMQ writes as `{}` or as `[]`.
 fn is_empty(json: &Json) -> bool {
     json.as_array().is_some_and(Vec::is_empty) || json.as_object().is_some_and(serde_json::Map::is_empty)
 }

@@ -81,7 +81,7 @@ impl Definitions {
         self.skipped.extend(unresolved.into_iter().map(|(_, line)| line));
     }
 
-    /// Like [`Self::resolve`], on a node. Also skips the entries that an older member would misunderstand.
+    /// Skips entries with references that this node cannot resolve, and entries that an older member does not support.
     pub(in crate::management) fn resolve_on<P: Platform>(&mut self, server: &Server<P>) {
         let unresolved = self.take_unresolved(|object| object.exists(server));
         self.skipped.extend(unresolved.into_iter().map(|(_, line)| line));

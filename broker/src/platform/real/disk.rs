@@ -12,13 +12,13 @@ use tokio::task::JoinHandle;
 
 use crate::platform::{Disk, File, OpenMode};
 
-/// Held locked for as long as a process uses the folder. Not one of the node's files: [`Disk::list`] leaves it out.
+/// The name of the lock file, which stays locked while a process uses the folder. [`Disk::list`] omits it.
 const LOCK: &str = "lock";
 
-/// Bytes that are written at once.
+/// The maximum size of one write system call.
 const WRITE_BYTES_MAX: usize = 4 << 20;
 
-/// The folder.
+/// A [`Disk`] backed by a folder on the local file system.
 #[derive(Clone)]
 pub struct RealDisk {
     folder: Arc<Folder>,
@@ -28,7 +28,7 @@ struct Folder {
     path: PathBuf,
     /// For fsyncs of the folder itself.
     handle: fs::File,
-    /// The lock goes when this is closed, however the process ends.
+    /// The lock is released when this file is closed, even if the process crashes.
     _lock: fs::File,
 }
 
@@ -51,8 +51,8 @@ impl RealDisk {
     }
 }
 
-/// Creates the folder with whatever it lies in. The names of new folders survive a power loss, or the log would vanish
-/// with them.
+/// Creates the folder and any missing parents, and fsyncs the new directory entries. Otherwise a power loss could
+/// remove the folder together with the log.
 fn create_durably(path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|folder| !folder.as_os_str().is_empty() && !folder.exists()).count();
     fs::create_dir_all(path)?;
@@ -93,8 +93,8 @@ impl Disk for RealDisk {
             fs::remove_file(path).map(|()| open)
         })
         .await?;
-        // Whoever closes a removed file as the last waits until its space is free: ten milliseconds for a segment of
-        // the log, which would wait too.
+        // The last close of an unlinked file blocks until its space is freed, about 10 ms for a segment. Close it in
+        // the background so that the log does not stall.
         drop(on_pool(move || drop(open)));
         Ok(())
     }
@@ -134,7 +134,7 @@ impl Disk for RealDisk {
 
 /// One open file of the folder.
 pub struct RealFile {
-    // Shared with a call under way on the blocking pool, which outlives a dropped future.
+    // Shared with any call in progress on the blocking pool, which continues after its future is dropped.
     file: Arc<fs::File>,
 }
 
@@ -206,10 +206,10 @@ async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send
     on_pool(call).await.map_err(io::Error::other)?
 }
 
-/// Runs `call` also if nobody waits for it.
+/// Runs `call` on tokio's blocking pool. The call runs even if the returned handle is dropped.
 #[expect(clippy::disallowed_methods, reason = "the real disk blocks; the node's own thread must not")]
 fn on_pool<T: Send + 'static>(call: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    // Tokio's machinery is compiled anew for each type of call.
+    // Box the closure so that tokio's spawn code is not monomorphized for every closure type.
     let call: Box<dyn FnOnce() -> T + Send> = Box::new(call);
     tokio::task::spawn_blocking(call)
 }

@@ -1,4 +1,4 @@
-//! Who a node is to clients that connect by TLS. Certificates are renewed while it runs.
+//! The node's TLS server identity. Renewed certificates are reloaded without a restart.
 
 use std::{
     cell::{RefCell, RefMut},
@@ -19,11 +19,11 @@ use tokio_rustls::{
 };
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// The files are looked at again when a client connects, at most this often.
+/// The minimum interval between checks for changed certificate files. A new client connection triggers the check.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Who this node is to clients that connect by TLS, as its files say at the time. While new files do not make an
-/// identity, the one before stays: they are seldom all written at once.
+/// The certificates and key that the node uses for TLS clients, reloaded when their files change. If the new files are
+/// invalid, the previous identity stays in use, because the files are rarely replaced all at once.
 #[derive(Clone)]
 pub struct Identity {
     files: Rc<Files>,
@@ -38,35 +38,36 @@ struct Files {
 
 struct Current {
     acceptor: TlsAcceptor,
-    /// When the first of its certificates does, since the Unix epoch.
+    /// The earliest expiry time in the certificate chain, since the Unix epoch.
     ends: Option<Duration>,
     stamps: Vec<Option<Stamp>>,
     looked: Instant,
-    /// Why newer files were not taken.
+    /// The error of the last failed reload, kept so that it is logged only once.
     refused: Option<String>,
 }
 
-/// When a file was changed, and its size.
+/// A file's modification time and size.
 type Stamp = (SystemTime, u64);
 
-/// Files that do not make an identity.
+/// An error in the TLS certificate or key files.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error("{file}: {source}")]
     Pem { file: String, source: rustls::pki_types::pem::Error },
     #[error("{0} holds no certificate")]
     Empty(String),
-    #[error("certificate and key do not go together, or the certificate is not of X.509 version 3: {0}")]
+    #[error("certificate and key do not match, or the certificate is not X.509 version 3: {0}")]
     Rejected(#[from] rustls::Error),
-    #[error("the certificates of {file} cannot vouch for clients: {reason}")]
+    #[error("{file} is not a valid client CA file: {reason}")]
     Authority { file: String, reason: String },
 }
 
 impl Identity {
-    /// Certificates and key as PEM. With `client_authority`, only clients are taken whose certificate it has signed.
+    /// Loads a certificate chain and key from PEM files. With `client_authority`, clients must present a certificate
+    /// signed by that CA.
     ///
     /// # Errors
-    /// What is wrong with which file.
+    /// Fails if a file is unreadable or invalid, or if the key does not match.
     pub fn read(certificates: &Path, key: &Path, client_authority: Option<&Path>) -> Result<Self, IdentityError> {
         let files = Files {
             certificates: certificates.to_owned(),
@@ -83,7 +84,7 @@ impl Identity {
         self.look().acceptor.clone()
     }
 
-    /// When the first of its certificates ends, since the Unix epoch.
+    /// Returns the earliest expiry time in the certificate chain, since the Unix epoch.
     pub(super) fn ends(&self) -> Option<Duration> {
         self.look().ends
     }
@@ -105,13 +106,15 @@ impl Identity {
         let file = self.files.certificates.display();
         match self.files.acceptor() {
             Ok((acceptor, ends)) => {
-                tracing::info!("clients that connect by TLS now meet the new certificate in {file}");
+                tracing::info!("reloaded the TLS certificate from {file}");
                 *current = Current { acceptor, ends, stamps, looked: current.looked, refused: None };
             }
             Err(error) => {
                 let reason = error.to_string();
                 if current.refused.as_ref() != Some(&reason) {
-                    tracing::warn!("clients that connect by TLS still meet the certificate from before: {reason}");
+                    tracing::warn!(
+                        "cannot reload the TLS certificate, still using the one from before the change: {reason}"
+                    );
                     current.refused = Some(reason);
                 }
             }
@@ -128,7 +131,7 @@ impl Files {
         [&self.certificates, &self.key].into_iter().chain(&self.client_authority).map(|file| stamp(file).ok()).collect()
     }
 
-    /// What clients meet, and until when.
+    /// Builds a TLS acceptor from the files, and returns it with the earliest certificate expiry time.
     fn acceptor(&self) -> Result<(TlsAcceptor, Option<Duration>), IdentityError> {
         let chain = read_certificates(&self.certificates)?;
         let ends = chain.iter().filter_map(|certificate| {

@@ -1,6 +1,5 @@
-//! What a node's log tells its operator of what happens between nodes: which queues it leads, and who has them.
-//! Observers of a simulation see more; here the rest is for `RUST_LOG=warren=debug`, and what happens for each message
-//! for `trace`.
+//! Writes observations to the node's diagnostic log. Leadership and voter changes are logged at `info`, per-message
+//! events at `trace`, and most other events at `debug`.
 
 use std::{cell::RefCell, collections::BTreeMap, fmt};
 
@@ -10,7 +9,7 @@ use crate::{
     routing::Named,
 };
 
-/// The groups of this node, as people know them.
+/// Logs observations, using a human-readable name for each of the node's Raft groups.
 #[derive(Default)]
 pub(super) struct Journal {
     groups: RefCell<BTreeMap<GroupId, Known>>,
@@ -18,16 +17,16 @@ pub(super) struct Journal {
 
 struct Known {
     name: String,
-    /// Who votes. Empty: not heard yet.
+    /// The group's voters. Empty until the first membership observation.
     voters: Vec<NodeId>,
-    /// How many messages have come back more often than the queue allows.
+    /// The number of messages that have exceeded the queue's delivery limit.
     over_limit: u64,
 }
 
 impl Journal {
     pub(super) fn tell(&self, observation: &Observation) {
         match observation {
-            Observation::Fatal { reason } => tracing::error!("cannot go on: {reason}"),
+            Observation::Fatal { reason } => tracing::error!("fatal error: {reason}"),
             Observation::GroupOpened { group, queue } => {
                 let name = if *group == GroupId::META {
                     "the cluster's metadata".to_owned()
@@ -45,7 +44,7 @@ impl Journal {
             }
             Observation::Members { group, voters, .. } => self.of(*group, |known| {
                 if !known.voters.is_empty() && known.voters != **voters {
-                    tracing::info!("{} vote in {} from now on", Nodes(voters), known.name);
+                    tracing::info!("{} are now the voters of {}", Nodes(voters), known.name);
                 }
                 known.voters = voters.to_vec();
             }),
@@ -53,10 +52,7 @@ impl Journal {
                 known.over_limit += 1;
                 if known.over_limit.is_power_of_two() {
                     let (name, so_far) = (&known.name, known.over_limit);
-                    tracing::warn!(
-                        so_far,
-                        "{name} gave up a message that came back more often than its delivery limit"
-                    );
+                    tracing::warn!(so_far, "{name} gave up a message that exceeded its delivery limit");
                 }
             }),
             Observation::Started { .. }

@@ -1,21 +1,22 @@
-//! What the system says of memory.
+//! Reads memory usage and limits from `/proc` and cgroups.
 
 use std::{fs, path::Path};
 
-/// Bytes of memory that this process may use: the machine's, or what its container or service has.
+/// Returns the memory available to this process in bytes: the lower of the machine's memory and its cgroup limit.
 pub fn memory() -> u64 {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     named_in("/proc/meminfo", "MemTotal:").unwrap_or(u64::MAX).min(granted(Path::new("/sys/fs/cgroup"), &groups))
 }
 
-/// The bytes that a file of the system has behind `name`, in kilobytes.
+/// Reads the field `name` from a `/proc` file and converts it from KiB to bytes.
 pub(super) fn named_in(file: &str, name: &str) -> Option<u64> {
     let text = fs::read_to_string(file).ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
-/// The least that a group of processes around this one may use. `groups`: what the system says of this process.
+/// Returns the lowest memory limit of the process's cgroup and its ancestors. `groups` is the content of
+/// `/proc/self/cgroup`.
 fn granted(root: &Path, groups: &str) -> u64 {
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     let around = Path::new(group).ancestors().map(|group| root.join(group));

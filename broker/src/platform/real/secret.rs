@@ -1,5 +1,5 @@
-//! A secret that the nodes of a cluster and its operators share. A key follows from it, and both ends of a stream prove
-//! by TLS that they hold it (with raw public keys, RFC 7250). So nobody else talks to a node, or reads what nodes say.
+//! Authenticates and encrypts cluster connections with a secret that nodes and operators share. An Ed25519 key is
+//! derived from the secret. Both ends prove possession of the key through TLS with raw public keys (RFC 7250).
 
 use std::{io, path::Path, sync::Arc};
 
@@ -23,14 +23,14 @@ use tokio_rustls::{
     },
 };
 
-/// Shorter ones could be guessed.
+/// The minimum length of a secret. A shorter secret could be guessed.
 const LENGTH_MIN: usize = 32;
 
-/// What an Ed25519 key begins with in PKCS #8.
+/// The PKCS #8 prefix of an Ed25519 private key.
 const KEY_HEADER: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
-/// See the module.
+/// The TLS client and server configuration derived from the cluster's shared secret.
 #[derive(Clone)]
 pub struct Secret {
     pub(super) acceptor: TlsAcceptor,
@@ -41,17 +41,19 @@ pub struct Secret {
 pub enum SecretError {
     #[error("cannot read {file}: {source}")]
     Read { file: String, source: io::Error },
-    #[error("the secret in {0} is shorter than {LENGTH_MIN} characters: `openssl rand -hex 32` makes a good one")]
+    #[error(
+        "the secret in {0} is shorter than {LENGTH_MIN} characters: `openssl rand -hex 32` generates a suitable one"
+    )]
     Short(String),
-    #[error("no key follows from the secret: {0}")]
+    #[error("cannot derive a key from the secret: {0}")]
     Key(#[from] rustls::Error),
 }
 
 impl Secret {
-    /// Takes a file's text as the secret, without the space around it.
+    /// Reads the secret from `file`, ignoring leading and trailing whitespace.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// Fails if the file is unreadable or the secret is too short.
     pub fn read(file: &Path) -> Result<Self, SecretError> {
         let name = || file.display().to_string();
         let text = std::fs::read(file).map_err(|source| SecretError::Read { file: name(), source })?;
@@ -84,13 +86,13 @@ impl Secret {
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 
-    /// Nodes go by their addresses; a key needs no name.
+    /// Returns a placeholder TLS server name. Peers are verified by their key, so the name is not checked.
     pub(super) fn name() -> ServerName<'static> {
         ServerName::try_from("warren").expect("it is a host's name")
     }
 }
 
-/// Takes whoever holds the same key.
+/// A TLS verifier that accepts a peer only if it presents the public key derived from the shared secret.
 #[derive(Debug)]
 struct SameKey {
     public: CertificateDer<'static>,
@@ -103,7 +105,7 @@ impl SameKey {
     }
 }
 
-/// What both ends ask of a signature: two traits have the same methods for it.
+/// Generates the signature methods that `ServerCertVerifier` and `ClientCertVerifier` have in common.
 macro_rules! same_signatures {
     () => {
         fn verify_tls12_signature(
@@ -112,7 +114,7 @@ macro_rules! same_signatures {
             _: &CertificateDer<'_>,
             _: &DigitallySignedStruct,
         ) -> Result<HandshakeSignatureValid, rustls::Error> {
-            Err(rustls::Error::General("nodes speak TLS 1.3".to_owned()))
+            Err(rustls::Error::General("cluster connections require TLS 1.3".to_owned()))
         }
 
         fn verify_tls13_signature(
@@ -176,7 +178,8 @@ mod tests {
 
     use super::{super::RealStream, *};
 
-    /// What one side reads of the other, which writes "hello".
+    /// Connects a client to a server, writes "hello" from both sides, and returns the server's and the client's read
+    /// results.
     async fn meet(server: &Secret, client: Option<&Secret>) -> [io::Result<[u8; 5]>; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");

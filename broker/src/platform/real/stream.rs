@@ -1,4 +1,4 @@
-//! Streams of the real world: TCP, and TLS over it for clients that want it.
+//! TCP streams with optional TLS.
 
 use std::{
     io,
@@ -15,23 +15,23 @@ use tokio_rustls::{Accept, Connect, TlsStream};
 
 use super::{Identity, Secret};
 
-/// A connection.
+/// A TCP connection, with or without TLS.
 pub struct RealStream {
     kind: Kind,
-    /// See [`crate::platform::Platform::certificate`].
+    /// The peer's certificate (DER), set when the TLS handshake completes.
     certificate: Arc<OnceLock<Vec<u8>>>,
 }
 
 enum Kind {
     Plain(TcpStream),
-    /// The handshake goes on when the first bytes are asked for, by whoever asks: a client that is slow at it holds up
-    /// nobody else.
+    /// A TLS handshake with a client is pending. The first read or write drives it, so a slow client does not block the
+    /// accept loop.
     Greeting(Box<Accept<TcpStream>>),
-    /// Between nodes, the same: who accepted, and who dialled.
+    /// A TLS handshake is pending on a connection accepted from another node.
     Greeted(Box<Accept<TcpStream>>),
     Dialled(Box<Connect<TcpStream>>),
     Secure(Box<TlsStream<TcpStream>>),
-    /// The handshake failed, and nothing more comes of it.
+    /// The TLS handshake failed. All further I/O returns an error.
     Failed,
 }
 
@@ -50,22 +50,22 @@ impl RealStream {
         Arc::clone(&self.certificate)
     }
 
-    /// Somebody dialled, or was dialled, who does not.
+    /// Wraps an incoming or outgoing connection without TLS.
     pub fn plain(stream: TcpStream) -> Self {
         Self::of(Kind::Plain(stream))
     }
 
-    /// Somebody dialled who speaks TLS, and meets this identity.
+    /// Wraps an accepted connection in TLS, presenting `identity` to the client.
     pub fn secure(stream: TcpStream, identity: &Identity) -> Self {
         Self::of(Kind::Greeting(Box::new(identity.acceptor().accept(stream))))
     }
 
-    /// Somebody dialled who must know `secret`.
+    /// Wraps an accepted connection whose peer must authenticate with `secret`.
     pub(super) fn greeted(stream: TcpStream, secret: &Secret) -> Self {
         Self::of(Kind::Greeted(Box::new(secret.acceptor.accept(stream))))
     }
 
-    /// This node dialled somebody who must know `secret`.
+    /// Wraps an outgoing connection whose peer must authenticate with `secret`.
     pub(super) fn greeting(stream: TcpStream, secret: &Secret) -> Self {
         Self::of(Kind::Dialled(Box::new(secret.connector.connect(Secret::name(), stream))))
     }
@@ -88,7 +88,7 @@ impl RealStream {
                 ready!(Pin::new(connect.as_mut()).poll(context)).map(Into::into).map_err(stranger)
             }
         };
-        // Whoever is told that it failed may still want to end the stream properly.
+        // Record a failure, because the caller may still poll the stream to shut it down.
         let stream = greeted.inspect_err(|_| self.kind = Kind::Failed)?;
         if let Some(shown) = stream.get_ref().1.peer_certificates().and_then(<[_]>::first) {
             let _ = self.certificate.set(shown.to_vec());
@@ -98,7 +98,7 @@ impl RealStream {
     }
 }
 
-/// Whoever is there and says something else than who knows the secret would.
+/// Converts a TLS protocol error in the peer handshake into an authentication error (`PermissionDenied`).
 fn stranger(error: io::Error) -> io::Error {
     if error.kind() == io::ErrorKind::InvalidData {
         return io::Error::new(io::ErrorKind::PermissionDenied, "it does not know this cluster's secret");
@@ -106,7 +106,7 @@ fn stranger(error: io::Error) -> io::Error {
     error
 }
 
-/// Calls the same method of whatever stream there is, once there is one.
+/// Completes any pending handshake, then forwards the method call to the TCP or TLS stream.
 macro_rules! on_stream {
     ($self:ident, $context:ident, $method:ident $(, $argument:ident)*) => {{
         let this = $self.get_mut();

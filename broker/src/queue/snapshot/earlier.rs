@@ -1,4 +1,4 @@
-//! Snapshots of formats 1 and 2, as today's.
+//! Converts queue snapshots of formats 1 and 2 to the current representation.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::{
     session::Sessions,
 };
 
-/// Format 2: nothing expired, and nobody consumed alone.
+/// A format 2 snapshot, which has no TTLs and no exclusive consumers.
 #[derive(Deserialize)]
 pub(super) struct Saved2 {
     sessions: Sessions,
@@ -39,7 +39,7 @@ struct SavedMessage2 {
     message: Message,
 }
 
-/// Format 1: every requeue counted as a failure.
+/// A format 1 snapshot, in which every requeue counts as a failed delivery.
 #[derive(Deserialize)]
 pub(super) struct Saved1 {
     sessions: Sessions,

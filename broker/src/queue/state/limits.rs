@@ -1,4 +1,4 @@
-//! What a queue gives up by its rules, and how those change.
+//! Enforces a queue's TTL and length limits, and applies changes to its arguments.
 
 use super::QueueState;
 use crate::{
@@ -8,7 +8,8 @@ use crate::{
 };
 
 impl QueueState {
-    /// The message is gone, once it has arrived where dead letters go, if there is such a place.
+    /// Discards a message. With a dead-letter exchange, the message is kept until it has been forwarded. Otherwise it
+    /// is settled immediately.
     pub(super) fn give_up(&mut self, message: MessageNumber, item: Item, reason: Reason, effects: &mut Vec<Effect>) {
         if reason != Reason::Rejected || self.rules.dead_letters.is_some() {
             effects.push(Effect::GivenUp { message, reason });
@@ -19,7 +20,8 @@ impl QueueState {
         }
     }
 
-    /// Gives up what is too old, from the front on: who stands behind a younger one waits, as in RabbitMQ.
+    /// Discards expired messages at the head of the queue. As in RabbitMQ, an expired message behind an unexpired one
+    /// stays until it reaches the head.
     pub(super) fn drop_expired(&mut self, spared: Option<MessageNumber>, effects: &mut Vec<Effect>) {
         while let Some((number, terms)) = self.messages.first(self.turn())
             && terms.expires_at.is_some_and(|at| at <= self.now)
@@ -31,8 +33,8 @@ impl QueueState {
         }
     }
 
-    /// Whether one more message would be one too many. As RabbitMQ's quorum queues, a replicated one takes the message
-    /// that crosses its limit of bytes.
+    /// Returns whether another message would exceed a length limit. Like RabbitMQ's quorum queues, a replicated queue
+    /// accepts the message that crosses its byte limit.
     pub(super) fn is_full(&self, body: u64) -> bool {
         let needed = if self.rules.transient { body } else { 1 };
         let spared = u64::from(self.has(Sabotage::OneMoreFits));
@@ -40,7 +42,7 @@ impl QueueState {
             || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() + needed > most)
     }
 
-    /// Gives up the oldest messages as long as there are too many.
+    /// With `drop-head` overflow, discards messages from the head until the queue is within its length limits.
     pub(super) fn drop_surplus(&mut self, effects: &mut Vec<Effect>) {
         while (self.rules.length_max.is_some_and(|most| self.ready_count() > most)
             || self.rules.bytes_max.is_some_and(|most| self.messages.ready_bytes() > most))
@@ -54,8 +56,8 @@ impl QueueState {
         }
     }
 
-    /// Goes by other arguments from now on. What was published before lives as long as it was said then; dead letters
-    /// that had somewhere to go and have it no more are gone.
+    /// Switches the queue to new arguments. Existing messages keep their expiry times. If the dead-letter exchange was
+    /// removed, pending dead letters are dropped.
     pub(super) fn rule(&mut self, arguments: &Arguments, effects: &mut Vec<Effect>) {
         self.rules = self.rules.with(arguments);
         self.ruled = Some(arguments.clone());
@@ -69,7 +71,7 @@ impl QueueState {
         }
     }
 
-    /// Somebody is interested in the queue.
+    /// Restarts the queue's `x-expires` timer.
     pub(super) fn used(&mut self) {
         if self.rules.expires.is_some() {
             self.used_at = self.now;

@@ -1,5 +1,5 @@
-//! What a queue does by its rules, one by one and all at once. What it does without any is held against a naive model
-//! in `tests/it/queue_model.rs`.
+//! Tests of queue arguments, individually and combined. `tests/it/queue_model.rs` checks a queue without arguments
+//! against a reference model.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::{
 
 const SESSION: Session = Session { node: NodeId(1), incarnation: 1 };
 
-/// A queue with one session that talks to it, at times that the test says.
+/// A queue driven by a single session, with timestamps supplied by the test.
 struct Bench {
     state: QueueState,
     next: u64,
@@ -38,7 +38,7 @@ impl Bench {
         outcomes.filter_map(outcome).next().expect("each operation has one")
     }
 
-    /// The numbers of the messages that were given up, and why.
+    /// Returns the message number and reason of each pending dead letter.
     fn dead(&self) -> Vec<(u64, Reason)> {
         self.state.dead_letters(usize::MAX).into_iter().map(|letter| (letter.number.0, letter.reason)).collect()
     }
@@ -166,7 +166,7 @@ fn an_unused_queue_ends_after_its_time_and_an_auto_delete_one_after_its_last_con
     queue.run(1100, vec![Operation::Tick]);
     assert_eq!((queue.state.has_ended(), queue.state.due_at()), (false, Some(1150)));
     queue.run(1100, vec![attach(1, None)]);
-    assert_eq!(queue.state.due_at(), None, "somebody consumes");
+    assert_eq!(queue.state.due_at(), None, "the queue has a consumer");
     queue.run(5000, vec![Operation::Tick, Operation::Cancel { channel: 1, consumer: 1 }]);
     queue.run(5100, vec![Operation::Tick]);
     assert!(queue.state.has_ended());
@@ -190,10 +190,10 @@ fn new_rules_count_from_now_on_and_dead_letters_without_a_way_are_gone() {
     let effects = queue.run(1050, vec![rule(&Rules::default()), publish(None, 0), publish(None, 0)]);
     let settled = effects.iter().filter(|effect| matches!(effect, Effect::Settled { .. })).count();
     assert_eq!((settled, queue.dead(), queue.state.ready_count()), (5, vec![], 2));
-    assert_eq!(QueueState::restore(&queue.state.snapshot()).expect("its own").ruled, queue.state.ruled);
+    assert_eq!(QueueState::restore(&queue.state.snapshot()).expect("the snapshot is valid").ruled, queue.state.ruled);
 }
 
-/// What makes a queue go by `rules` from now on.
+/// Returns the operation that switches a queue to `rules`.
 fn rule(rules: &Rules) -> Operation {
     let number = |name: &'static str, number: Option<u64>| Some((name, Value::Integer(i64::try_from(number?).ok()?)));
     let overflow = match rules.overflow {
@@ -265,8 +265,8 @@ fn operation() -> impl Strategy<Value = Operation> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever the rules: each message is in one place until it is settled, once; nothing is handed out after its
-    /// time; a full queue does not grow; and a replica that began from a snapshot does the same from then on.
+    /// For any rules: each message is in exactly one state and is settled at most once, no expired message is
+    /// delivered, a full queue does not grow, and a replica restored from a snapshot behaves identically.
     #[test]
     fn every_message_is_accounted_for_and_replicas_agree(
         rules in rules(),
@@ -326,13 +326,13 @@ fn what_only_waits_is_due_in_the_order_of_its_times_also_after_a_snapshot() {
     let times = [Some(300), Some(100), None, Some(200)];
     bench.run(1_000, times.map(|ttl| publish(ttl, 0)).into());
     assert_eq!(bench.dead(), [(3, Reason::Expired)], "without a delay it is due at once");
-    let snapshot = QueueState::restore(&bench.state.snapshot()).expect("it was taken of a queue");
+    let snapshot = QueueState::restore(&bench.state.snapshot()).expect("the snapshot is valid");
     bench.state.replace(snapshot);
     assert_eq!(bench.state.due_at(), Some(1_100));
     bench.run(1_250, vec![Operation::Tick]);
     assert_eq!(bench.dead().into_iter().map(|(number, _)| number).collect::<Vec<_>>(), [2, 3, 4]);
     assert_eq!((bench.state.due_at(), bench.state.ready_count()), (Some(1_300), 1));
-    // No policy changes what such a queue does.
+    // Policies do not affect the queue of a delayed exchange.
     let arguments = spec.arguments.into_iter().chain([("x-message-ttl".to_owned(), Value::Integer(1))]).collect();
     bench.run(1_260, vec![Operation::Rule { arguments }, publish(Some(500), 0)]);
     assert_eq!((bench.state.due_at(), bench.state.ready_count()), (Some(1_300), 2));

@@ -1,7 +1,7 @@
-//! A model of clusters whose founders lose their disks, over the decisions that the driver takes.
+//! A model-based test of the bootstrap rules, with founders that lose their disks.
 //!
-//! Each step is one that nodes and operators can take at any time, in any order. What the model leaves out is Raft: a
-//! leader is there whenever a majority of the members that run counts, and what it vouches for is whole at once.
+//! Steps are node or operator actions, in any order. Raft is not modelled: a leader exists whenever a majority of
+//! members is running and can vote, and it ends a node's probation instantly.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +9,15 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 
-/// Which beginning a disk takes part in. Two nodes of different ones must never talk.
+/// Identifies one bootstrapped cluster. Nodes of different clusters must never communicate.
 type Beginning = usize;
 
 struct Node {
     founding: Founding,
     up: bool,
-    /// The disk counts, since or in this beginning.
+    /// The cluster in which the current disk votes, if any.
     counts: Option<Beginning>,
-    /// The beginnings in which earlier disks of the node counted.
+    /// The clusters in which this node's earlier disks voted.
     forgotten: BTreeSet<Beginning>,
 }
 
@@ -31,13 +31,13 @@ struct World {
 
 #[derive(Clone, Copy, Debug)]
 enum Step {
-    /// A founder on probation tells another one its disk.
+    /// A founder on probation announces its disk id to another founder.
     Tell(u64, u64),
     /// One node dials another.
     Dial(u64, u64),
-    /// A node on probation has listened for long enough: all that run have dialled it.
+    /// A node's discovery wait ends, after all running nodes have connected to it.
     Listen(u64),
-    /// The leader of a cluster names it, takes a node in, and vouches for its new disk.
+    /// A leader assigns the cluster id, adds a node and ends that node's probation.
     Lead(u64, u64),
     Stop(u64),
     Start(u64),
@@ -81,7 +81,8 @@ impl World {
         a != b && self.nodes[&NodeId(a)].up && self.nodes[&NodeId(b)].up
     }
 
-    /// Whether the two ends of a new stream accept each other; whoever had forgotten its cluster has heard of it then.
+    /// Models a handshake and returns whether both nodes accept it. A node with an empty disk learns of its peer's
+    /// cluster.
     fn dial(&mut self, a: u64, b: u64) -> bool {
         let said = [self.get(a).founding.belongs(), self.get(b).founding.belongs()];
         let mut accepted = true;
@@ -98,7 +99,7 @@ impl World {
         accepted
     }
 
-    /// Whoever runs reaches whoever runs, in less time than a founder listens.
+    /// Connects every running node to `node`. The model assumes that this finishes within the discovery wait.
     fn dial_all(&mut self, node: u64) {
         let others: Vec<u64> =
             self.nodes.keys().map(|other| other.0).filter(|other| self.both_up(node, *other)).collect();
@@ -126,14 +127,14 @@ impl World {
         self.count(from);
     }
 
-    /// A founder that has met the others counts.
+    /// Makes a founder a voter if the bootstrap rules allow it.
     fn count(&mut self, node: u64) {
         if self.get(node).counts.is_some() || !self.get(node).founding.counts() {
             return;
         }
         let anew = self.get(node).founding.home().is_none();
         self.get(node).founding.begin();
-        // With whoever else has met this disk and counts since the beginning.
+        // Join the cluster of any original member that has recorded this disk.
         let disk = self.get(node).founding.disk();
         let with = self.nodes.values().find(|other| {
             let knows = other.founding.known.get(&NodeId(node)) == Some(&(disk, true));
@@ -143,13 +144,13 @@ impl World {
             self.clusters.push(self.founders.iter().copied().collect());
             self.clusters.len() - 1
         });
-        // What matters: a founder that lost its disk does not begin again as long as somebody who runs remembers.
+        // The invariant: a wiped founder does not bootstrap while a member of an existing cluster is running.
         for other in self.nodes.values().filter(|other| other.up && anew) {
             let elsewhere = other.counts.filter(|other| *other != beginning);
-            assert_eq!(elsewhere, None, "n{node} begins a cluster beside one that runs");
+            assert_eq!(elsewhere, None, "n{node} bootstrapped a cluster while another is running");
         }
         let node = self.get(node);
-        assert!(!node.forgotten.contains(&beginning), "a second disk counts without a leader's word");
+        assert!(!node.forgotten.contains(&beginning), "a replacement disk votes without a leader's fence");
         node.counts = Some(beginning);
     }
 
@@ -164,7 +165,7 @@ impl World {
         if !majority || !self.get(leader).up {
             return;
         }
-        // Committed, and so known to whoever counts, as soon as it runs.
+        // The cluster id is committed, so every running voter learns it.
         let named = voters.iter().find_map(|voter| self.nodes[voter].founding.home().and_then(|home| home.cluster));
         let name = named.unwrap_or(self.get(leader).founding.disk());
         let members: Vec<NodeId> = voters.iter().copied().filter(|voter| counts(&self.nodes, voter)).collect();
@@ -194,7 +195,7 @@ impl World {
                 let node_id = NodeId(node);
                 let node = self.get(node);
                 node.up = true;
-                // What it knows is on its disk; what it was told in its life before is not.
+                // Only the persisted state survives a restart.
                 let old = &node.founding;
                 let known = old.known.iter().map(|(node, (disk, _))| (*node, *disk)).collect();
                 node.founding = Founding::new(node_id, old.disk(), &founders, &known, old.home());
@@ -210,7 +211,7 @@ impl World {
         }
     }
 
-    /// Nodes whose logs began apart refuse each other, as soon as both know what their cluster is called.
+    /// Asserts that nodes of different clusters refuse each other once both know their cluster id.
     fn check(&mut self) {
         let named: Vec<(u64, Beginning)> = self
             .nodes
@@ -266,8 +267,8 @@ fn a_single_founder_begins_once_it_has_listened_and_not_again_beside_a_member_th
     run(&mut world, &[Step::Listen(1), Step::Lead(1, 1), Step::Lead(1, 2)]);
     assert_eq!((world.get(1).counts, world.get(2).counts), (Some(0), Some(0)));
     run(&mut world, &[Step::Stop(1), Step::Wipe(1), Step::Start(1), Step::Listen(1)]);
-    assert_eq!(world.get(1).counts, None, "n2 has told it of its cluster");
-    // Two members of which one counts have no majority: the cluster stands still, and is whole as it is.
+    assert_eq!(world.get(1).counts, None, "n1 has learned of the cluster from n2");
+    // One voter out of two is no majority, so the cluster stays unavailable but consistent.
     run(&mut world, &[Step::Lead(2, 1), Step::Listen(1)]);
     assert_eq!(world.get(1).counts, None);
 }
@@ -290,7 +291,7 @@ fn three_wiped_founders_do_not_begin_anew_beside_two_members() {
 #[test]
 fn a_founder_that_comes_late_counts_by_the_word_of_one_that_was_there_from_the_beginning() {
     let mut world = World::new(3, 3);
-    // All have written each other's disks; n3 was not told so when the two others began.
+    // All founders record each other's disks, but n3 is down when the other two bootstrap.
     for (a, b) in [(1, 2), (2, 1), (3, 1), (3, 2), (1, 3), (2, 3)] {
         world.take(Step::Tell(a, b));
     }

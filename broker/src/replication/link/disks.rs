@@ -1,4 +1,4 @@
-//! What nodes say to each other of their disks, with the pings that they send anyway.
+//! Disk alarms and free-space reports, which nodes attach to their pings.
 
 use std::collections::BTreeMap;
 
@@ -54,7 +54,7 @@ impl Links {
         connected.filter_map(|(node, peer)| Some((*node, peer.disk_report.get()?))).collect()
     }
 
-    /// The nodes that are there and have said so of theirs.
+    /// Returns the connected peers that report a nearly full disk.
     pub(crate) fn nodes_with_low_disks(&self) -> Vec<NodeId> {
         let peers = self.peers.borrow();
         let low = peers.iter().filter(|(_, peer)| peer.disk_is_low.get() && peer.heard_on.get() > 0);

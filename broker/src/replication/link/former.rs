@@ -1,10 +1,10 @@
-//! Nodes that are no peers: they were removed, or have begun another cluster.
+//! Handles nodes that were removed or belong to a different cluster.
 
 use super::{BACKOFF_MAX, Links, PING_INTERVAL, UNANSWERED_PINGS_MAX};
 use crate::platform::{NodeId, Platform};
 
 impl Links {
-    /// Ends the links to a node that was removed from the cluster, and all talk with it. Safe to repeat.
+    /// Closes the links to a removed node and refuses its future connections. Idempotent.
     pub fn dismiss<P: Platform>(&self, platform: &P, peer: NodeId) {
         self.dismissed.borrow_mut().insert(peer);
         let Some(gone) = self.peers.borrow_mut().remove(&peer) else { return };
@@ -17,22 +17,22 @@ impl Links {
         }
     }
 
-    /// Says hello for ever where a removed founder was. If it comes back on an empty disk, it hears of the cluster
-    /// before it begins one of its own; and once it calls back, that it was removed.
+    /// Sends handshakes to a removed founder's address indefinitely. If the founder restarts with an empty disk, this
+    /// stops it from bootstrapping a second cluster. It learns of its removal when it connects back.
     async fn remind<P: Platform>(&self, platform: &P, address: &str) {
         loop {
             platform.sleep(BACKOFF_MAX).await;
             tokio::select! {
                 biased;
-                // Whatever the answer is.
+                // The reply is ignored.
                 _ = self.greet(platform, address, None) => {}
                 () = platform.sleep(PING_INTERVAL * UNANSWERED_PINGS_MAX) => {}
             }
         }
     }
 
-    /// A node of another cluster of the same founders has said hello. If it is none of them, and this node is one, then
-    /// that cluster had this node as a member before its disk was emptied.
+    /// Records a handshake from a different cluster with the same founders, if this node is a founder and `node` is
+    /// not. This node must then have belonged to that cluster before its disk was wiped.
     pub(super) fn note_veto(&self, node: NodeId) {
         let founding = self.founding.borrow();
         if founding.is_founder(self.node) && !founding.is_founder(node) {
@@ -40,12 +40,12 @@ impl Links {
         }
     }
 
-    /// A member of the cluster that this founder has forgotten, if one has said hello since the last call.
+    /// Returns a member of this founder's previous cluster, if one has connected since the last call.
     pub(crate) fn take_veto(&self) -> Option<NodeId> {
         self.veto.take()
     }
 
-    /// The nodes that belong to another cluster of the same founders.
+    /// Returns the nodes that belong to a different cluster with the same founders.
     pub(crate) fn foreign(&self) -> Vec<NodeId> {
         self.foreign.borrow().iter().copied().collect()
     }

@@ -1,4 +1,4 @@
-//! The dialling end of a link: it writes what waits for the peer, and hears that the peer lives.
+//! The outgoing side of a link: writes queued frames and reads the peer's pongs.
 
 use std::{cell::Cell, io};
 
@@ -10,10 +10,10 @@ use crate::{
     replication::wire::{FIRST_FRAME_BYTES_MAX, Frame},
 };
 
-/// So many bytes written count as a sign of life.
+/// Writing this many bytes of a large frame resets the ping timeout.
 const PROGRESS_BYTES: usize = 128 << 10;
 
-/// So many bytes of small frames go to a peer at once, and come from it.
+/// The size of a peer connection's read and write buffers.
 pub(super) const GATHERED_BYTES: usize = 16 << 10;
 
 pub(super) async fn hear_pongs<S: AsyncRead + AsyncWrite>(
@@ -27,7 +27,7 @@ pub(super) async fn hear_pongs<S: AsyncRead + AsyncWrite>(
                 unanswered.set(0);
                 peer.silent.set(0);
             }
-            Ok(_) => return io::Error::new(io::ErrorKind::InvalidData, "a frame out of place"),
+            Ok(_) => return io::Error::new(io::ErrorKind::InvalidData, "unexpected frame type"),
             Err(error) => return error,
         }
     }
@@ -39,13 +39,13 @@ pub(super) async fn write_queue(
     writer: impl AsyncWrite + Unpin,
     unanswered: &Cell<u32>,
 ) -> io::Error {
-    // A thousand quiet groups have a thousand small things to say at once.
+    // Buffer the writes, because many idle groups send their small heartbeats at the same time.
     let mut writer = BufWriter::with_capacity(GATHERED_BYTES, writer);
     let reports_position = peer.level.get().is_some_and(|level| level >= level::HIBERNATION);
     let mut reported = None;
     loop {
         let next = peer.queue.borrow_mut().pop();
-        // The position goes first, since the frame may acknowledge what was synced.
+        // Send the synced log position first, because the frame may acknowledge entries up to that position.
         if next.is_some()
             && reports_position
             && let Some(position) = starts.own_position()
@@ -70,8 +70,8 @@ pub(super) async fn write_queue(
     }
 }
 
-/// Writes a frame. Pings wait behind it, so steady progress counts as a sign of life too. A cut stream makes none once
-/// the buffers on the way are full.
+/// Writes a frame. Progress resets the ping timeout, because pings are queued behind the frame. A broken connection
+/// stops making progress once its buffers fill.
 async fn write_frame(writer: &mut (impl AsyncWrite + Unpin), frame: &[u8], unanswered: &Cell<u32>) -> io::Result<()> {
     let mut pieces = frame.chunks(PROGRESS_BYTES);
     while let Some(piece) = pieces.next() {

@@ -24,7 +24,7 @@ use crate::{
 /// The positions are saved at most this often.
 const SAVE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// More than the positions of any cluster take.
+/// An upper bound on the size of the file of saved positions.
 const FILE_BYTES_MAX: usize = 1 << 16;
 
 /// The number of this node's runs that are stored.
@@ -36,7 +36,7 @@ pub(crate) struct Run {
     disk: u64,
     /// Drawn at random when the process starts.
     process: u64,
-    /// The end of the log that the process found.
+    /// The end of the log as recovered when the process started.
     recovered: LogPosition,
     synced: LogPosition,
 }
@@ -115,7 +115,7 @@ impl Links {
         });
     }
 
-    /// This node's log is durable up to `position`.
+    /// Records that this node's log is durable up to `position`.
     pub(crate) fn set_synced(&self, position: LogPosition) {
         if let Some(run) = self.starts.own.borrow_mut().last_mut() {
             run.synced = position;

@@ -31,7 +31,7 @@ const ANY: usize = 0;
 pub(super) struct Automaton {
     states: Vec<State>,
     classes: Vec<CharClass>,
-    /// In the order in which they run. The last one is the whole pattern.
+    /// The passes in execution order. The last pass matches the whole pattern.
     passes: Vec<Pass>,
     /// How many parts of the pattern were replaced by something that matches more.
     approximations: usize,
@@ -59,7 +59,8 @@ enum Direction {
 }
 
 impl Automaton {
-    /// `None` if the pattern is too large, or has a construct such as a conditional or a backtracking verb.
+    /// Compiles `expr`. Returns `None` if the pattern is too large, or has an unsupported construct such as a
+    /// conditional or a backtracking verb.
     pub(super) fn new(expr: &Expr) -> Option<Self> {
         let (states, classes) = (vec![State::Accept], vec![CharClass::any()]);
         let automaton = Self { states, classes, passes: Vec::new(), approximations: 0 };
@@ -68,7 +69,7 @@ impl Automaton {
         Some(compiler.automaton)
     }
 
-    /// Whether it accepts only the names that the pattern matches.
+    /// Returns whether the automaton accepts exactly the names that the pattern matches, and no others.
     pub(super) fn is_exact(&self) -> bool {
         self.approximations == 0
     }

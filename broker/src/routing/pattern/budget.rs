@@ -22,12 +22,12 @@ pub(crate) struct MatchBudget {
 }
 
 impl MatchBudget {
-    /// For a loop that can continue later.
+    /// Returns the budget for a loop that yields when the budget is spent and continues later.
     pub(crate) fn for_one_tick() -> Self {
         Self { end: STEPS.get() + STEPS_PER_TICK }
     }
 
-    /// For a loop that fails when the budget is spent.
+    /// Returns the budget for an HTTP request, which fails when the budget is spent.
     pub(crate) fn for_one_request() -> Self {
         Self { end: STEPS.get() + STEPS_PER_REQUEST }
     }

@@ -107,7 +107,7 @@ const LEAVES: &[&str] = &[
 ];
 const GROUPS: &[&str] = &["(", "(?=", "(?!", "(?<=", "(?<!", "(?i:", "(?m:", "(?s:", "(?Rm:"];
 
-/// Compares the automaton with `fancy-regex`, on the names for which that finishes.
+/// Compares the automaton with `fancy-regex`, skipping names on which `fancy-regex` hits its backtracking limit.
 fn compare(pattern: &str, names: &[String], must_be_exact: bool) -> Result<(), TestCaseError> {
     let Ok(regex) = Regex::new(pattern) else { return Ok(()) };
     let automaton = Automaton::new(&Expr::parse_tree(pattern)?.expr).expect("every construct is supported");

@@ -1,4 +1,4 @@
-//! Bindings: where each leads, and what goes with what it was bound to.
+//! Adds and removes bindings, including the cleanup when a queue or an exchange is deleted.
 
 use super::{Kind, MetaState, hash_of, refuse_default_exchange};
 use crate::{
@@ -27,7 +27,7 @@ impl MetaState {
         Ok(MetaOutcome::Done)
     }
 
-    /// Removing what does not exist is fine, as in RabbitMQ.
+    /// Removes a binding. As in RabbitMQ, this succeeds if the binding does not exist.
     pub(super) fn unbind(&mut self, exchange: &str, binding: &Binding) -> Result<MetaOutcome, Refusal> {
         refuse_default_exchange(exchange)?;
         self.remove_binding(exchange, binding);
@@ -35,7 +35,7 @@ impl MetaState {
     }
 
     pub(super) fn insert_binding(&mut self, exchange: &str, binding: &Binding) {
-        let source = self.exchanges.get_mut(exchange).expect("its exchange is there");
+        let source = self.exchanges.get_mut(exchange).expect("the source exchange exists");
         if source.bind(binding) {
             self.hash = self.hash.wrapping_add(hash_of(&(Kind::Binding, exchange, binding)));
             self.bound.entry(binding.to.clone()).or_default().insert(exchange.to_owned());
@@ -44,7 +44,7 @@ impl MetaState {
         }
     }
 
-    /// Removes a binding, and its exchange if that was the last one of an auto-delete exchange.
+    /// Removes a binding. Also deletes an auto-delete exchange that has no bindings left.
     pub(super) fn remove_binding(&mut self, exchange: &str, binding: &Binding) {
         let Some(source) = self.exchanges.get_mut(exchange) else { return };
         if !source.unbind(binding) {

@@ -22,11 +22,11 @@ impl MetaState {
         split(key).0 == vhost || vhost == ROOT && self.is_legacy(key)
     }
 
-    /// Checked before the creation is proposed. The state machine cannot refuse it, because old logs must replay
-    /// unchanged.
+    /// Checks that `vhost` can be created, before the creation is proposed. The state machine cannot do this check,
+    /// because old logs must replay unchanged.
     ///
     /// # Errors
-    /// 406 if the new virtual host would take over a legacy key.
+    /// Returns 406 if the new virtual host would take over a legacy key.
     pub(crate) fn check_new_vhost(&self, vhost: &str) -> Result<(), Refusal> {
         if self.has_vhost(vhost) {
             return Ok(());

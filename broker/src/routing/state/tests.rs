@@ -241,8 +241,8 @@ fn a_queue_begins_under_the_policies_of_its_time_and_a_snapshot_knows_them() {
     assert_eq!(state.policies().meant_for(ROOT, "b", &Arguments::new()).len(), 0);
 }
 
-/// Nodes of several versions apply the same log. What a policy may say was stricter in some of them, so only whoever
-/// proposes one may judge it.
+/// Nodes of different versions apply the same log but have different validation rules, so only the proposer may
+/// validate a policy.
 #[test]
 fn a_policy_that_is_in_the_log_counts_whatever_this_version_would_refuse() {
     let beyond = [("message-ttl", Value::Integer(i64::from(u32::MAX) + 1))];
@@ -337,7 +337,7 @@ fn a_virtual_host_goes_with_all_that_is_in_it_and_nothing_else() {
     let effects = state.apply(&command(8, vec![remove("shop"), remove(ROOT)]));
     assert!(effects.contains(&MetaEffect::QueueDeleted { group }));
     let refused: Vec<_> = outcomes(effects).iter().map(|outcome| refused_with(outcome).is_some()).collect();
-    assert_eq!(refused, [false, true], "the first one stays");
+    assert_eq!(refused, [false, true], "the default vhost cannot be deleted");
     assert!(!state.has_vhost("shop") && state.queue("a").is_some() && state.queues().count() == 1);
     assert!(state.access().may_enter("ann", ROOT) && !state.access().may_enter("ann", "shop"));
     state.apply(&command(10, vec![MetaOperation::AddVhost { name: "shop".into() }]));
@@ -411,7 +411,7 @@ fn members_join_once_and_leave_for_good() {
     assert_eq!(MetaState::restore(&state.snapshot()).expect("its own snapshot").snapshot(), state.snapshot());
     let effects = state.apply(&command(8, vec![remove(1), remove(3), remove(4)]));
     let refused: Vec<_> = outcomes(effects).iter().map(|outcome| refused_with(outcome).is_some()).collect();
-    assert_eq!(refused, [false, false, true], "the last one stays");
+    assert_eq!(refused, [false, false, true], "the last member cannot be removed");
 }
 
 #[test]
@@ -435,12 +435,8 @@ fn messages_go_from_exchange_to_exchange_and_each_queue_gets_one() {
     ]);
     assert!(outcomes.iter().all(|outcome| refused_with(outcome).is_none()), "{outcomes:?}");
     let (a, b) = (GroupId(2), GroupId(3));
-    assert_eq!(
-        route(&state, "x", "one.two"),
-        Some(vec![a]),
-        "a circle ends, and a queue that is met twice counts once"
-    );
-    assert_eq!(route(&state, "x", "two"), Some(vec![b]), "the alternate exchange takes what nothing is bound for");
+    assert_eq!(route(&state, "x", "one.two"), Some(vec![a]), "cycles terminate and queues are deduplicated");
+    assert_eq!(route(&state, "x", "two"), Some(vec![b]), "the alternate exchange receives unroutable messages");
     assert_eq!(route(&state, "y", "two"), Some(vec![a, b]));
     state.apply(&command(11, vec![MetaOperation::DeleteExchange { name: "y".into(), if_unused: false }]));
     assert_eq!(route(&state, "x", "one"), Some(vec![b]), "a deleted exchange is bound to nothing");
@@ -458,7 +454,10 @@ fn headers_are_asked_for_only_where_they_decide() {
     let headers = |kind| move || [("kind".to_owned(), Value::Integer(kind))].into();
     assert_eq!(state.route("amq.headers", "", headers(4)).map(|queues| queues.len()), Some(1));
     assert_eq!(state.route("amq.headers", "", headers(5)).map(|queues| queues.len()), Some(0));
-    assert_eq!(state.route("amq.fanout", "", || panic!("nobody looks")).map(|queues| queues.len()), Some(1));
+    assert_eq!(
+        state.route("amq.fanout", "", || panic!("a fanout exchange must not read headers")).map(|queues| queues.len()),
+        Some(1)
+    );
 }
 
 #[test]

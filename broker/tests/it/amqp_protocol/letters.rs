@@ -1,4 +1,4 @@
-//! Where dead letters go.
+//! Tests of dead-letter routing.
 
 use super::*;
 

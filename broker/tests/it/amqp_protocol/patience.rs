@@ -1,8 +1,8 @@
-//! A client that keeps messages for too long loses them, and its channel.
+//! The consumer timeout closes a channel that leaves a delivery unacked for too long, and requeues its messages.
 
 use super::*;
 
-/// How long a client may keep a message here.
+/// The consumer timeout of the test broker.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[test]
@@ -18,7 +18,7 @@ fn what_a_worker_keeps_for_too_long_goes_to_another() {
             assert_eq!(tag(&hangs.message(1).await.method), (1, false));
             let given = broker.platform.now();
 
-            // A busy channel is no excuse, nor is what is acked in time one for what is not.
+            // Acking other messages in time must not reset the timeout of the first message.
             let mut works = broker.client_with_channel().await;
             for _ in 0..4 {
                 hangs.publish(1, to_queue("q"), b"more").await;
@@ -33,7 +33,7 @@ fn what_a_worker_keeps_for_too_long_goes_to_another() {
             let again = works.message(1).await;
             assert_eq!((tag(&again.method), &again.body[..]), ((1, true), &b"first"[..]));
 
-            // Who settles in time stays, for as long as it likes.
+            // A consumer that acks in time keeps its channel.
             works.send(1, ack(1, false)).await;
             broker.platform.sleep(TIMEOUT * 3).await;
             works.send(1, passive("q")).await;

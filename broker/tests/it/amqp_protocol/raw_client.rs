@@ -1,4 +1,4 @@
-//! A client that says exactly what a test wants said, right or wrong.
+//! A minimal AMQP client that sends exactly the frames that a test specifies, valid or not.
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, confirm, connection, queue};
 use bytes::BytesMut;
@@ -12,13 +12,13 @@ pub(crate) struct RawClient {
     buffer: BytesMut,
 }
 
-/// A message as it came in.
+/// A message received from the broker.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Received {
     pub(crate) method: basic::AMQPMethod,
     pub(crate) properties: basic::AMQPProperties,
     pub(crate) body: Vec<u8>,
-    /// How many body frames it came in.
+    /// The number of body frames.
     pub(crate) frames: usize,
 }
 
@@ -28,19 +28,20 @@ impl RawClient {
         Self::login_with(stream, heartbeat, &["consumer_cancel_notify"]).await
     }
 
-    /// The same, with these capabilities.
+    /// Logs in as guest, advertising the given client capabilities.
     pub(crate) async fn login_with(stream: DuplexStream, heartbeat: u16, able: &[&str]) -> Self {
         let mut client = Self::knock(stream, heartbeat, able, ["guest", "guest"]).await;
         assert!(matches!(client.connection_method().await, connection::AMQPMethod::OpenOk(_)));
         client
     }
 
-    /// Logs in with a name and a password and asks for the first virtual host. What the answer is remains to be read.
+    /// Sends the handshake for `user` (name and password) and the virtual host "/". The caller reads the reply to
+    /// `connection.open`.
     pub(crate) async fn knock(stream: DuplexStream, heartbeat: u16, able: &[&str], user: [&str; 2]) -> Self {
         Self::knock_at(stream, heartbeat, able, user, "/").await
     }
 
-    /// Logs in and asks for `vhost`. The answer remains to be read.
+    /// Sends the handshake for `user` (name and password) and `vhost`. The caller reads the reply to `connection.open`.
     pub(crate) async fn knock_at(
         stream: DuplexStream,
         heartbeat: u16,
@@ -123,7 +124,7 @@ impl RawClient {
         }
     }
 
-    /// The next message on `channel`, by whatever method.
+    /// Reads the next message on `channel`, whether it is delivered, fetched or returned.
     pub(crate) async fn message(&mut self, channel: u16) -> Received {
         let AMQPClass::Basic(method) = self.method(channel).await else { panic!("no content") };
         let Some(Frame::Header(on, header)) = self.frame().await else { panic!("no content after {method:?}") };
@@ -168,13 +169,13 @@ impl RawClient {
         }
     }
 
-    /// Takes a message off `queue` with acks.
+    /// Fetches a message from `queue` with `basic.get` in manual ack mode.
     pub(crate) async fn get(&mut self, channel: u16, queue: &str) -> Received {
         self.basic(channel, basic::AMQPMethod::Get(basic::Get { queue: queue.into(), no_ack: false })).await;
         self.message(channel).await
     }
 
-    /// The error with which the broker closes `channel`: code, class and method. The client answers.
+    /// Expects `channel.close`, replies with `close-ok`, and returns the reply code, class id and method id.
     pub(crate) async fn channel_error(&mut self, number: u16) -> (u16, (u16, u16)) {
         let close = match self.method(number).await {
             AMQPClass::Channel(channel::AMQPMethod::Close(close)) => close,
@@ -184,7 +185,8 @@ impl RawClient {
         (close.reply_code, (close.class_id, close.method_id))
     }
 
-    /// The error with which the broker closes the connection. The client answers, and sees the stream end.
+    /// Expects `connection.close`, replies with `close-ok` and expects EOF. Returns the reply code, class id and method
+    /// id.
     pub(crate) async fn connection_error(mut self) -> (u16, (u16, u16)) {
         let close = match self.connection_method().await {
             connection::AMQPMethod::Close(close) => close,

@@ -1,4 +1,4 @@
-//! One prefetch for all consumers of a channel.
+//! Tests of the prefetch limit that all consumers of a channel share (`basic.qos` with `global`).
 
 use super::*;
 
@@ -16,7 +16,8 @@ async fn is_silent(broker: &Broker, client: &mut RawClient) -> bool {
     }
 }
 
-/// Who consumes from `slow` and `fast`, with three messages in each, and has as many as the limit allows.
+/// Returns a client at its shared prefetch limit, and the bodies that it received. It consumes from the queues `slow`
+/// and `fast`, which start with three messages each.
 async fn busy(broker: &Broker) -> (RawClient, Vec<Vec<u8>>) {
     let mut client = broker.client_with_channel().await;
     for queue in ["slow", "fast"] {
@@ -47,7 +48,7 @@ fn what_a_busy_client_has_no_room_for_goes_to_others() {
         for expected in [b"fast-1", b"fast-2", b"fast-3"] {
             assert_eq!(idle.message(1).await.body, expected);
         }
-        // With room again, it has its share of what comes.
+        // After acking, the busy client receives its share of new messages again.
         busy.send(1, ack(2, true)).await;
         assert_eq!(busy.message(1).await.body, b"slow-3");
         idle.publish(1, to_queue("fast"), b"fast-4").await;

@@ -1,4 +1,4 @@
-//! Whoever asks for much work at once does not keep all others waiting.
+//! A client that submits a lot of work at once must not starve other clients.
 
 use warren::amqp::codec;
 

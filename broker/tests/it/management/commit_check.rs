@@ -6,7 +6,7 @@ use super::*;
 
 const CHECK: &str = "GET /api/health/checks/commits";
 
-/// The Raft messages sent so far. Each one passes the chaos point that could drop it.
+/// Returns the number of Raft messages sent so far, counted at the `MessageLost` chaos point that each message passes.
 fn raft_messages(cluster: &Cluster) -> u64 {
     cluster.nodes.iter().map(|node| node.times_asked(Chaos::MessageLost)).sum()
 }

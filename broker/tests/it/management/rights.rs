@@ -1,4 +1,4 @@
-//! Holds Warren to the answers that `record_http_rights.py` recorded from RabbitMQ.
+//! Compares Warren's HTTP authorization with the responses that `record_http_rights.py` recorded from RabbitMQ.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};

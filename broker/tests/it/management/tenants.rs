@@ -106,7 +106,8 @@ async fn assert_isolated(cluster: &Cluster, owner: &mut RawClient, name: &str) {
         assert_eq!(prober.channel_error(1).await.0, 404, "from {vhost} on n{node}");
         assert!(matches!(outsider.message(1).await.method, Basic::Return(_)));
 
-        // The refusals neither shift the operation numbers of this node nor close the queue for it.
+        // Rejected operations from another virtual host must not disturb this node's sequence numbers or its access to
+        // the queue.
         send_three_ways(cluster, &mut insider, name, b"after").await;
         insider.publish(1, basic::Publish { mandatory: true, ..to_queue(name) }, b"last").await;
         expect_ack(&mut insider).await;

@@ -1,4 +1,4 @@
-//! The queue as plainly as it can be written: vectors, searched from the front.
+//! A reference model of the queue that uses only vectors and linear search.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use warren::{
 pub(super) struct Naive {
     sessions: Sessions,
     pub(super) published: u64,
-    /// In order of their numbers.
+    /// All unsettled messages, ordered by number.
     pub(super) messages: Vec<Entry>,
     pub(super) consumers: Vec<Consumer>,
     line: VecDeque<ConsumerKey>,
@@ -26,7 +26,8 @@ pub(super) struct Entry {
     message: Message,
     count: u32,
     failures: u32,
-    /// Who holds it, and through which consumer unless it was a get. `None` is ready.
+    /// The channel that holds the message, and the consumer unless it was a `basic.get`. `None` means that the message
+    /// is ready.
     pub(super) held: Option<(ChannelKey, Option<u64>)>,
 }
 
@@ -202,7 +203,7 @@ impl Naive {
         }
     }
 
-    /// Whoever is next: of those with the highest priority the one that has waited longest.
+    /// Removes and returns the longest-waiting consumer of the highest priority.
     fn next_in_line(&mut self) -> Option<ConsumerKey> {
         let priority = |key: &ConsumerKey| self.consumers.iter().find(|it| it.key == *key).unwrap().priority;
         let highest = self.line.iter().map(priority).max()?;
@@ -268,7 +269,7 @@ impl Naive {
         }
     }
 
-    /// Puts a consumer at the back of the line if it is known, has credit and is not in it.
+    /// Appends a consumer to the round-robin rotation if it exists, has credit and is not already in the rotation.
     fn queue_up(&mut self, key: ConsumerKey) {
         if self.has_credit(key) && !self.line.contains(&key) {
             self.line.push_back(key);

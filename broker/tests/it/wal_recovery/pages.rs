@@ -1,4 +1,4 @@
-//! Pages of messages in files that are written over.
+//! Tests of page file recycling, compaction and recovery.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ use super::{now, torn_disk::TornDisk};
 
 const MIB: usize = 1 << 20;
 
-/// Writes so many pages of a MiB, and needs none of them any more.
+/// Writes `count` pages of 1 MiB each and releases them.
 fn pass(pages: &Pages<TornDisk>, count: usize) {
     let filled: Vec<_> = (0..count).map(|page| pages.put(vec![page as u8; MIB].into(), Bytes::new())).collect();
     now(pages.flush(false)).unwrap();

@@ -1,8 +1,8 @@
-//! What a log gives back when the disk is short of room.
+//! Tests of reclaiming log segments when disk space is low.
 
 use super::*;
 
-/// A log of so many synced entries, in segments of some five.
+/// Returns a log with `entries` fsynced entries, about five per segment.
 fn filled(entries: u64) -> (TornDisk, Wal<TornDisk>) {
     let disk = TornDisk::default();
     let (mut wal, _) = open(&disk, SMALL).unwrap();

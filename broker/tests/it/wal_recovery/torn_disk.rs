@@ -1,10 +1,12 @@
-//! A disk in memory that loses power.
+//! An in-memory disk that simulates power loss.
 //!
-//! Models: sectors ([`SECTOR`] bytes, tiny, so that a small frame spans many), of which any subset of those written
-//! since the last sync survives a power loss; a length that survives or not, or half; names that survive or not, each
-//! by itself, unless they were synced; a sync that fails and leaves the kernel believing that its pages are clean;
-//! power that goes away in the middle of any call sequence. The disk itself writes [`BLOCK`] bytes at once: the block
-//! that it is writing when the power goes holds noise, also where it had been synced before.
+//! Models:
+//! - Any subset of the unsynced sectors survives. A sector has only [`SECTOR`] bytes, so a small frame spans many.
+//! - An unsynced change of a file's length survives fully, partly or not at all.
+//! - Each unsynced directory entry survives or is lost independently.
+//! - A failed fsync marks the dirty pages as clean.
+//! - The power can fail between any two calls.
+//! - The physical [`BLOCK`] being written at the power loss is filled with noise, including its fsynced bytes.
 //!
 //! Does not model: latency, bit rot (tests flip bytes themselves), a full disk.
 
@@ -33,12 +35,12 @@ struct State {
     inodes: Vec<Inode>,
     names: BTreeMap<String, usize>,
     names_durable: BTreeMap<String, usize>,
-    /// How many more calls that change something succeed before power goes away.
+    /// The number of mutating calls that still succeed before the power fails.
     fuel: Option<u64>,
     fail_syncs: bool,
-    /// A sync does not end before this is off again.
+    /// While set, fsyncs stay pending.
     hold_syncs: bool,
-    /// Nor does a read, which then finds what is there by then.
+    /// While set, reads stay pending. A read returns the file's contents at the time it resumes.
     hold_reads: bool,
 }
 
@@ -56,7 +58,7 @@ pub(super) struct TornFile {
 }
 
 impl TornDisk {
-    /// Power goes away after `calls` further changes.
+    /// Makes the power fail after `calls` more mutating calls.
     pub(super) fn cut_power_after(&self, calls: u64) {
         self.state.borrow_mut().fuel = Some(calls);
     }
@@ -73,7 +75,7 @@ impl TornDisk {
         self.state.borrow_mut().hold_reads = hold;
     }
 
-    /// Power goes away now and comes back: what was not synced survives in part, as `chance` has it.
+    /// Simulates a power cycle. A random subset of the unsynced changes survives.
     pub(super) fn power_loss(&self, chance: &mut Xoshiro256PlusPlus) {
         let state = &mut *self.state.borrow_mut();
         state.fuel = None;
@@ -91,7 +93,7 @@ impl TornDisk {
         }
     }
 
-    /// Power goes away and comes back, and of what was not synced in `file` just what lies at or after `from` survives.
+    /// Simulates a power cycle in which the unsynced data of `file` survives only at or after offset `from`.
     pub(super) fn power_loss_with_hole(&self, file: &str, from: usize) {
         let state = &mut *self.state.borrow_mut();
         let inode = &mut state.inodes[state.names[file]];
@@ -105,7 +107,7 @@ impl TornDisk {
         state.inodes[state.names[name]].volatile.clone()
     }
 
-    /// Replaces a file's content on the medium itself.
+    /// Replaces both the durable and the cached contents of a file.
     pub(super) fn damage(&self, name: &str, content: Vec<u8>) {
         let mut state = self.state.borrow_mut();
         let inode = state.names[name];
@@ -120,7 +122,7 @@ impl TornDisk {
         state.names_durable.insert(second.to_owned(), inode);
     }
 
-    /// The same contents on a second disk.
+    /// Returns an independent disk with the same contents.
     pub(super) fn copy(&self) -> Self {
         let copy = Self::default();
         let names: Vec<String> = self.state.borrow().names.keys().cloned().collect();
@@ -134,7 +136,7 @@ impl TornDisk {
         copy
     }
 
-    /// The disk's state, if there is still power for one more change.
+    /// Counts one mutating call and returns the disk's state. Fails if the power is off.
     fn change(&self) -> io::Result<RefMut<'_, State>> {
         let mut state = self.state.borrow_mut();
         match &mut state.fuel {
@@ -240,7 +242,7 @@ impl File for TornFile {
     }
 
     async fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        // A write that meets the end of the power still reaches the cache, so that part of it may survive.
+        // A write interrupted by the power loss still reaches the cache, so part of it may survive.
         let powered = self.disk.change().map(drop);
         self.disk.state.borrow_mut().inodes[self.inode].write(offset as usize, bytes);
         powered
@@ -248,7 +250,7 @@ impl File for TornFile {
 
     async fn sync(&self) -> io::Result<()> {
         let held = || self.disk.state.borrow().hold_syncs;
-        // Whoever tests this polls again without being woken.
+        // No waker is registered, because the test polls the future manually.
         poll_fn(|_| if held() { Poll::Pending } else { Poll::Ready(()) }).await;
         let mut state = self.disk.change()?;
         if state.fail_syncs {

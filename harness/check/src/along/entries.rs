@@ -1,4 +1,6 @@
-//! Which log entries may be forgotten: those that no node can apply again, and that did nothing which stays.
+//! Decides which Raft log entries can be pruned from the history.
+//!
+//! An entry is pruned if no node can apply it again and all events that record its effects are pruned too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +18,10 @@ use crate::{
 };
 
 pub(super) struct Entries {
-    /// The indexes that are in some node's log at the horizon, come later, or are named by an event that stays.
+    /// The log indexes to keep: indexes that are in some node's log at the pruning horizon, later indexes, and indexes
+    /// that a retained event refers to.
     live: BTreeMap<GroupId, RangeSet<u64>>,
-    /// For each event that says what an entry did, the index of that entry; 0 for all others.
+    /// For each event that records an effect of a log entry, the index of that entry. 0 for all other events.
     entry_of: Vec<u64>,
 }
 
@@ -43,14 +46,14 @@ impl Entries {
             live.entry(group).or_default().insert(base..u64::MAX);
         }
         for (group, tape) in &ledger.tape().queues {
-            // The first entry shows that a queue is known from its beginning.
+            // Keep the first entry, which proves that the queue's log is known from the start.
             let known = tape.whole && tape.broken.is_none();
             live.entry(*group).or_default().insert(0..if known { 2 } else { u64::MAX });
         }
         Self { live, entry_of: entries_of(ledger) }
     }
 
-    /// Whether the event at `at` is a fact of an entry that stays whole.
+    /// Returns whether the event at `at` is an effect of a log entry that must be kept with all its effects.
     pub(super) fn holds(&self, group: GroupId, at: Position) -> bool {
         self.entry_of[at] != 0 && self.is_live(group, self.entry_of[at])
     }
@@ -59,7 +62,7 @@ impl Entries {
         self.live.get(&group).is_some_and(|live| live.contains(&index))
     }
 
-    /// Marks what `goes` of the logs, now that the messages are marked.
+    /// Marks the prunable log events in `pruned`. Call this after the message events have been marked.
     pub(super) fn forget(&self, ledger: &Ledger<'_>, reach: &Reach<'_>, forgotten: &Forgotten, goes: &mut [bool]) {
         let before = || ledger.observations().take_while(|(at, ..)| *at < reach.horizon);
         let spent = spent_numberings(ledger, forgotten);
@@ -91,7 +94,9 @@ fn entry_named(observation: &Observation) -> Option<(GroupId, u64)> {
     }
 }
 
-/// A replica says what an entry did right before it says that it applied it.
+/// Maps each event to the index of the log entry that caused it, or to 0.
+///
+/// A replica reports the effects of an entry immediately before its `Applied` event.
 fn entries_of(ledger: &Ledger<'_>) -> Vec<u64> {
     let events = &ledger.history.events;
     let mut entry_of = vec![0; events.len()];
@@ -115,7 +120,7 @@ fn entries_of(ledger: &Ledger<'_>) -> Vec<u64> {
     entry_of
 }
 
-/// Where a queue numbered only messages that are forgotten, by the last of them.
+/// Returns the `Enqueued` batches that contain only pruned messages, as (group, last message number).
 fn spent_numberings(ledger: &Ledger<'_>, forgotten: &Forgotten) -> BTreeSet<(GroupId, u64)> {
     let mut spent = BTreeSet::new();
     for (&group, tape) in &ledger.tape().queues {
@@ -131,7 +136,9 @@ fn spent_numberings(ledger: &Ledger<'_>, forgotten: &Forgotten) -> BTreeSet<(Gro
     spent
 }
 
-/// Of how far a replica has come, only its last word counts: before the horizon, and before each end of its process.
+/// Marks superseded progress events, such as `Persisted` and `Committed`, for pruning.
+///
+/// For each replica, the last event of each kind is kept before the horizon and before each process exit.
 fn forget_progress(reach: &Reach<'_>, goes: &mut [bool]) {
     let mut said_later: BTreeSet<(NodeId, GroupId, u8)> = BTreeSet::new();
     for (at, event) in reach.events[..reach.horizon].iter().enumerate().rev() {

@@ -1,7 +1,8 @@
-//! Which messages may be forgotten: those that no publisher, queue, node or consumer has anything left to do with.
+//! Decides which messages can be pruned from the history: messages that no publisher, queue, node or consumer still
+//! needs.
 //!
-//! A message goes as a whole, with what clients and what nodes said of it. Only a receipt shows which number it had in
-//! a queue, so one that nobody has received stays; and so does a dead letter.
+//! All client events and node events of a message are pruned together. Only a delivery links a message id to its number
+//! in a queue, so undelivered messages are kept. Dead-lettered messages are kept too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,10 +25,10 @@ use crate::{
     },
 };
 
-/// A message as its queue knows it.
+/// Identifies a message by its queue's Raft group and its sequence number in that queue.
 type Number = (GroupId, u64);
 
-/// Adds to `forgotten` the messages that are done with, and marks the events that `goes` with them.
+/// Adds the finished messages to `forgotten` and marks their events in `pruned`.
 pub(super) fn forget(
     ledger: &Ledger<'_>,
     reach: &Reach<'_>,
@@ -41,7 +42,7 @@ pub(super) fn forget(
         Some((given.group, given.message))
     };
     let mut done = settled(ledger, reach, entries, &pairs);
-    // Two messages under one number are a matter for the checkers.
+    // If two different messages have the same number, keep both so that the checkers can report it.
     let mut names: BTreeMap<Number, Option<MessageId>> = BTreeMap::new();
     for (number, sighting) in ledger.sightings.iter().filter_map(|seen| Some((number_of(seen)?, seen))) {
         if *names.entry(number).or_insert(sighting.delivery.message) != sighting.delivery.message {
@@ -85,7 +86,7 @@ pub(super) fn forget(
     mark_gets(ledger, reach, goes);
 }
 
-/// When a message that is forgotten was first given away, put back or received again.
+/// Returns the first time at which an already pruned message was assigned, requeued or delivered again.
 pub(crate) fn came_back(ledger: &Ledger<'_>) -> Option<Nanos> {
     let forgotten = &ledger.history.forgotten;
     if forgotten.came_back.is_some() || forgotten.copies == 0 {
@@ -97,7 +98,7 @@ pub(crate) fn came_back(ledger: &Ledger<'_>) -> Option<Nanos> {
     inside.map(|fact| fact.at).chain(outside.map(|seen| seen.received)).min().map(|at| ledger.time(at))
 }
 
-/// The messages that their queues have settled, and of which no node and no client can say anything more.
+/// Returns the messages that their queues have settled and for which no further node or client event is expected.
 fn settled(
     ledger: &Ledger<'_>,
     reach: &Reach<'_>,
@@ -145,14 +146,15 @@ fn number_named(observation: &Observation) -> Option<Number> {
     }
 }
 
-/// What became of the messages that queues gave to channels.
+/// Tracks the outcome of each assignment of a message to a channel.
 struct Holders {
     ends: Rc<BTreeMap<Given, Option<End>>>,
-    /// Under which tag each was sent.
+    /// The channel and delivery tag under which each assignment was sent.
     sent: BTreeMap<Given, (ChannelId, u64)>,
-    /// Whether the client's last word on a tag was to settle it for good; without acks it is, once it has arrived.
+    /// For each delivery tag, `true` if the client acked or discarded the message and `false` if it requeued it. A
+    /// no-ack delivery is `true` on receipt.
     said: BTreeMap<(ChannelId, u64), bool>,
-    /// Clients' channels by their nodes' numbers, and when they were opened.
+    /// Client channel ids, keyed by node, the node's channel number, and the position at which the channel was opened.
     numbered: BTreeMap<(NodeId, u64, Position), ChannelId>,
     lost: BTreeSet<ChannelId>,
 }
@@ -175,12 +177,13 @@ impl Holders {
         }
     }
 
-    /// Whether the channel is gone, or the queue has done what its client said.
+    /// Returns whether an assignment is finished: it has ended, and either the channel is closed or the queue has
+    /// applied the client's settle.
     fn is_over(&self, given: Given, (node, number, at): (NodeId, u64, Position)) -> bool {
         let end = match self.ends.get(&given) {
             Some(Some(end)) => end,
             Some(None) => return false,
-            // The channel had no room for it.
+            // The channel declined the message because its shared prefetch was full.
             None => return true,
         };
         let Some(&(channel, tag)) = self.sent.get(&given) else {
@@ -196,9 +199,10 @@ fn is_lost(ledger: &Ledger<'_>, reach: &Reach<'_>, channel: ChannelId) -> bool {
     ledger.channels.get(&channel).and_then(|channel| channel.lost).is_some_and(|at| at < reach.horizon)
 }
 
-/// Messages that stay for all of their kind, since what comes later is held against them: the last one that came from
-/// each queue, and from each publishing channel to each consuming one; the first of each channel without an answer; and
-/// the first that was got without acks.
+/// Returns the messages that must be kept because the checkers compare later messages with them:
+/// - the last message delivered from each queue, and from each publishing channel to each consuming channel;
+/// - the first publish with an unknown outcome on each channel;
+/// - the first message fetched from each queue by a no-ack `basic.get`.
 fn examples(ledger: &Ledger<'_>, reach: &Reach<'_>) -> BTreeSet<MessageId> {
     let lives = |channel| !is_lost(ledger, reach, channel);
     let mut last = BTreeMap::new();
@@ -223,7 +227,7 @@ fn examples(ledger: &Ledger<'_>, reach: &Reach<'_>) -> BTreeSet<MessageId> {
 }
 
 fn mark(reach: &Reach<'_>, pairs: &BTreeMap<ChannelId, Paired>, forgotten: &Forgotten, goes: &mut [bool]) {
-    // Whether each delivery that is not settled goes.
+    // For each unsettled delivery, whether it is being pruned.
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, bool>> = BTreeMap::new();
     for (at, event) in reach.events[..reach.horizon].iter().enumerate() {
         goes[at] = match event.kind {
@@ -252,7 +256,8 @@ fn mark(reach: &Reach<'_>, pairs: &BTreeMap<ChannelId, Paired>, forgotten: &Forg
     }
 }
 
-/// A get goes with its message. Of those that found their queue empty, the last one stays.
+/// Marks each `basic.get` for pruning if its message is pruned. Of the gets that found a queue empty, only the last is
+/// kept.
 fn mark_gets(ledger: &Ledger<'_>, reach: &Reach<'_>, goes: &mut [bool]) {
     let mut found_empty = BTreeSet::new();
     for get in ledger.gets.iter().rev() {

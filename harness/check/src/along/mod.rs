@@ -1,12 +1,15 @@
-//! Judges a long history while it grows, and forgets what is settled, so that memory does not follow its length.
+//! Checks a long history incrementally and prunes settled events, so that memory use does not grow with the length of
+//! the run.
 //!
-//! Now and then all checkers judge the events that are held. Then those before a *horizon* go that nothing can depend
-//! on any more: messages that were published, received and settled ([`messages`]), and entries that no node has in its
-//! log ([`entries`]). Faults, connections, leaders, members and all other messages stay, with their entries.
+//! Periodically, all checkers run on the retained events. Events before a *horizon* are then pruned if no later check
+//! can depend on them: messages that were published, received and settled ([`messages`]), and entries that are no
+//! longer in any node's log ([`entries`]). Faults, connections, elections, membership changes and all other messages
+//! are kept, with their entries.
 //!
-//! What is left is a history with gaps. A checker reads through the gaps to learn its state at the horizon, and leaves
-//! out the checks there that would take a gap for a bug ([`Ledger::among_gaps`]). If one objects all the same, nothing
-//! is forgotten this time. So forgetting can cost memory, but no false alarm at the place where it happens.
+//! The result is a history with gaps. A checker replays the pruned prefix to rebuild its state at the horizon, but
+//! skips the checks that would mistake a gap for a bug ([`Ledger::in_pruned_prefix`]). If a checker still reports a
+//! violation on the pruned history, this round of pruning is discarded. A pruning error therefore costs memory, but
+//! causes no false violation in that round.
 
 mod entries;
 mod messages;
@@ -26,27 +29,30 @@ use super::{
     sentence,
 };
 
-/// Nothing is forgotten that is younger than the liveness bound, or than this; in virtual nanoseconds.
+/// Minimum age of an event before it can be pruned, in virtual nanoseconds. The liveness bound applies instead if it is
+/// longer.
 const YOUNG: u64 = 10_000_000_000;
 
-/// A violation counts once it is so many times that old: what explains it may come a while after it.
+/// A violation becomes final when its age reaches this multiple of the minimum pruning age. The delay is needed because
+/// a later event may explain it.
 const CERTAIN: u64 = 3;
 
-/// So much stays before and after each event of a witness, and before the load's end; in virtual nanoseconds.
+/// How much history is kept before and after each witness event, and before the end of the load, in virtual
+/// nanoseconds.
 const SCENE: u64 = 1_000_000_000;
 
 pub struct Along {
     history: History,
     config: CheckConfig,
-    /// So many events come between two looks, at least.
+    /// Minimum number of new events between two checks.
     pace: usize,
-    /// How many events are held at the next look.
+    /// The number of retained events that triggers the next check.
     due: usize,
-    /// Times of which nothing is forgotten.
+    /// Time ranges in which no event is pruned.
     scenes: RangeSet<u64>,
 }
 
-/// Which events may go.
+/// The part of the history that can be pruned: events before the horizon and outside the pinned time ranges.
 struct Reach<'a> {
     events: &'a [Event],
     horizon: Position,
@@ -60,12 +66,12 @@ impl Reach<'_> {
 }
 
 impl Along {
-    /// Nothing is forgotten before there are `hold` events.
+    /// Creates a checker that starts pruning once the history has `hold` events.
     pub fn new(history: History, config: CheckConfig, hold: usize) -> Self {
         Self { history, config, pace: hold / 4, due: hold, scenes: RangeSet::new() }
     }
 
-    /// Keeps what happens around `at`.
+    /// Protects the events within [`CONTEXT_NS`] of `at` from pruning.
     pub fn keep_around(&mut self, at: Nanos) {
         self.scenes.insert(at.0.saturating_sub(SCENE)..at.0.saturating_add(SCENE));
     }
@@ -75,12 +81,12 @@ impl Along {
         witness.iter().filter(|event| !is_fault(event.kind)).for_each(|event| self.keep_around(Nanos(event.at_ns)));
     }
 
-    /// What is held; its events are not to be changed.
+    /// Returns the retained history. The caller must not modify its events.
     pub fn history(&mut self) -> &mut History {
         &mut self.history
     }
 
-    /// Takes the next events.
+    /// Appends events, then checks and prunes the history if enough events have accumulated.
     pub fn take(&mut self, mut events: Vec<Event>) {
         if self.history.events.is_empty() {
             self.history.events = events;
@@ -90,13 +96,14 @@ impl Along {
         let held = self.history.events.len();
         if held >= self.due {
             self.look();
-            // What stays is judged again each time. Its cost must not outgrow that of the new events.
+            // Every check processes the retained events again. Scale the interval with their number, so that the cost
+            // stays proportional to the new events.
             let left = self.history.events.len();
             self.due = left + self.pace.max(if left < held { left } else { left / 2 });
         }
     }
 
-    /// Takes the last events, and gives what is left of the history.
+    /// Appends the final events and returns the pruned history.
     pub fn finish(mut self, mut events: Vec<Event>) -> History {
         let end = events.pop_if(|event| event.kind == EventKind::Ended);
         self.history.events.append(&mut events);
@@ -109,7 +116,7 @@ impl Along {
         match self.judge() {
             Ok(Step::Wait) => {}
             Ok(Step::Forget(rest)) => self.history = *rest,
-            // These invariants have their verdict. The others go on.
+            // Record the final verdicts of the violated invariants, then continue with the other invariants.
             Ok(Step::Note(violated)) => {
                 violated.iter().for_each(|result| self.keep_witness(&result.witness));
                 self.history.forgotten.violated.extend(violated);
@@ -119,10 +126,10 @@ impl Along {
         }
     }
 
-    /// What to do with the events that are held, or why all of them must stay for now.
+    /// Checks the retained events and returns the next step, or the reason why nothing can be pruned now.
     fn judge(&self) -> Result<Step, String> {
         let ledger = Ledger::of_a_part(&self.history);
-        // What is excused from then on is decided from all that came before.
+        // After an unrecoverable loss, the whole earlier history is needed to decide which violations are excused.
         if let Some(beyond) = ledger.beyond_recovery() {
             return Err(beyond.why);
         }
@@ -146,7 +153,7 @@ impl Along {
         drop(ledger);
         let (after, violated) = Sums::of(&Ledger::of_a_part(&rest), &self.config);
         if let Some(result) = violated.first() {
-            return Err(format!("without what is settled, {}", result.reason()));
+            return Err(format!("after pruning settled messages, {}", result.reason()));
         }
         before.carry(&after, &mut rest.forgotten);
         Ok(Step::Forget(Box::new(rest)))
@@ -159,14 +166,15 @@ enum Step {
     Forget(Box<History>),
 }
 
-/// What checkers have counted.
+/// The checkers' counts of checked cases and of allowed anomalies.
 struct Sums {
     checked: BTreeMap<Invariant, u64>,
     allowed: Allowed,
 }
 
 impl Sums {
-    /// Of a history that goes on, by the invariants that have no verdict yet; and those of them that are violated.
+    /// Checks an unfinished history against the invariants that have no verdict yet. Returns the counters and any
+    /// violations.
     fn of(ledger: &Ledger<'_>, config: &CheckConfig) -> (Self, Vec<InvariantResult>) {
         let (mut checked, mut violated) = (BTreeMap::new(), Vec::new());
         for name in Invariant::ALL.into_iter().filter(|name| super::found_before(ledger.history, *name).is_none()) {
@@ -181,7 +189,7 @@ impl Sums {
         (Self { checked, allowed }, violated)
     }
 
-    /// Notes what was counted of the events that are gone.
+    /// Adds the counts of the pruned events (`self` minus `after`) to `forgotten`.
     fn carry(&self, after: &Self, forgotten: &mut Forgotten) {
         for (name, before) in &self.checked {
             *forgotten.checked.entry(name.name()).or_default() += *before as i64 - after.checked[name] as i64;
@@ -193,8 +201,8 @@ impl Sums {
     }
 }
 
-/// What a run that holds no more than `hold` events has left of `history` at its end. [`check`](super::check) judges
-/// that as it does the whole.
+/// Returns `history` as it would be after a run that starts pruning at `hold` events. [`check`](super::check) gives the
+/// same verdicts for the result as for the full history.
 pub fn left_of(history: &History, config: &CheckConfig, hold: usize) -> History {
     let mut along = Along::new(history.without_events(), config.clone(), hold);
     let (most, last) = history.events.split_at(history.events.len().saturating_sub(1));
@@ -202,12 +210,14 @@ pub fn left_of(history: &History, config: &CheckConfig, hold: usize) -> History 
     History { stored_at_end: history.stored_at_end.clone(), ..along.finish(last.to_vec()) }
 }
 
-/// The first event that stays for its age alone. What is owed after the heal is judged from all that follows it.
+/// Returns the position of the first event that is too recent to prune. Events after the end of the load are always
+/// kept, because the post-heal checks need all of them.
 fn horizon(ledger: &Ledger<'_>, young: u64) -> Position {
     let events = &ledger.history.events;
     let stopped = events.iter().find(|event| event.kind == EventKind::LoadStopped);
     let time = ledger.end().0.saturating_sub(young).min(stopped.map_or(u64::MAX, |it| it.at.0.saturating_sub(SCENE)));
-    // Whether a queue may refuse a publish depends on all that it held meanwhile.
+    // Do not prune past a pending publish to a `reject-publish` queue. Whether a nack is valid depends on the queue's
+    // length during the wait.
     let waiting = ledger.attempts.iter().find(|attempt| {
         let lives = || ledger.channels.get(&attempt.channel).is_some_and(|channel| channel.lost.is_none());
         attempt.outcome.is_none() && ledger.rules(attempt.queue).refuses && lives()

@@ -1,24 +1,26 @@
-//! When nothing was wrong, and with whom: what no fault explains is the broker's own doing.
+//! The time intervals in which faults affected each node and client. Checkers attribute failures outside these
+//! intervals to the broker.
 //!
-//! A fault is said to harm the nodes and clients that it names ([`EventKind::FaultHits`]) from its begin to its end. A
-//! node that does not run is harmed too, whatever took it down.
+//! A fault affects the nodes and clients that it targets ([`EventKind::FaultHits`]) from its start to its end. A node
+//! also counts as affected while it is down, for any reason.
 
 use std::collections::BTreeMap;
 
 use ferret_history::{ClientId, EventKind, History, Victim};
 use warren_platform::NodeId;
 
-/// All times in virtual nanoseconds.
+/// The intervals in which a fault was active or a node was down, in virtual nanoseconds.
 #[derive(Default)]
 pub(crate) struct Calm {
-    /// By victim: when it was harmed, from and to, in order of the begin.
+    /// The (start, end) intervals in which each node or client was affected, sorted by start.
     harms: BTreeMap<Victim, Vec<(u64, u64)>>,
-    /// The same for anybody, merged, in order.
+    /// The intervals in which any fault was active or any node was down, merged and sorted.
     disturbed: Vec<(u64, u64)>,
 }
 
 impl Calm {
-    /// If the history `goes_on`, a node that is down may come back.
+    /// Collects the intervals from `history`. Set `is_partial` if the run is still in progress, so a node that is down
+    /// may yet restart.
     pub(crate) fn new(history: &History, goes_on: bool) -> Self {
         let mut calm = Self::default();
         let mut faults: BTreeMap<u32, (u64, Vec<Victim>)> = BTreeMap::new();
@@ -53,7 +55,8 @@ impl Calm {
             calm.harm(victims, (began, u64::MAX));
             all.push((began, u64::MAX));
         }
-        // The others get over who never comes back, unless a majority is gone.
+        // The cluster must tolerate the permanent loss of a node. The outage counts as an ongoing fault only if no
+        // majority is left or the run is still in progress.
         let for_good = goes_on || down.len() * 2 >= history.nodes.len();
         for (node, since) in down {
             calm.harm([Victim::Node(node)], (since, u64::MAX));
@@ -76,12 +79,12 @@ impl Calm {
         }
     }
 
-    /// Whether anything may have harmed the client or the node between `from` and `to`.
+    /// Returns whether a fault may have affected the client or the node between `from` and `to`.
     pub(crate) fn harmed(&self, client: ClientId, node: NodeId, from: u64, to: u64) -> bool {
         self.hit(Victim::Client(client), from, to) || self.harmed_node(node, from, to)
     }
 
-    /// The same for a node alone.
+    /// Returns whether the node was down or targeted by a fault between `from` and `to`.
     pub(crate) fn harmed_node(&self, node: NodeId, from: u64, to: u64) -> bool {
         self.hit(Victim::Node(node), from, to)
     }
@@ -90,7 +93,8 @@ impl Calm {
         self.harms.get(&victim).into_iter().flatten().any(|&(began, ended)| began <= to && ended >= from)
     }
 
-    /// Since when neither the client nor the node was harmed, from `from` on; `None` if one of them still was at `to`.
+    /// Returns the time, no earlier than `from`, since which no fault has affected the client or the node. Returns
+    /// `None` if either is still affected at `to`.
     pub(crate) fn left_alone_since(&self, client: ClientId, node: NodeId, from: u64, to: u64) -> Option<u64> {
         let of = |victim| self.harms.get(&victim).into_iter().flatten();
         let harms = of(Victim::Client(client)).chain(of(Victim::Node(node)));
@@ -98,13 +102,14 @@ impl Calm {
         (last < to).then(|| last.max(from))
     }
 
-    /// Whether any fault was under way, or any node down, between `from` and `to`.
+    /// Returns whether any fault was active, or any node was down, between `from` and `to`.
     pub(crate) fn disturbed(&self, from: u64, to: u64) -> bool {
         let next = self.disturbed.partition_point(|&(_, ended)| ended < from);
         self.disturbed.get(next).is_some_and(|&(began, _)| began <= to)
     }
 
-    /// When something that was asked for at `since` is due: once nobody was harmed for as long as `patience`.
+    /// Returns the deadline for an operation that started at `since`: the end of the first fault-free period of length
+    /// `timeout`.
     pub(crate) fn due(&self, since: u64, patience: u64) -> u64 {
         let next = self.disturbed.partition_point(|&(_, ended)| ended < since);
         let mut quiet_since = since;
@@ -148,7 +153,7 @@ mod tests {
         assert_eq!([since(N1, 5, 100), since(N1, 30, 100), since(N1, 5, 15)], [Some(20), Some(30), None]);
         assert_eq!([since(N2, 5, 100), since(N2, 5, 40), since(NodeId(3), 5, 40)], [None, Some(5), Some(5)]);
         assert!(calm.disturbed(0, 10) && !calm.disturbed(21, 49) && calm.disturbed(50, 80));
-        assert!(!calm.disturbed(51, 80), "two of three get over it");
+        assert!(!calm.disturbed(51, 80), "the cluster tolerates the loss of one node of three");
     }
 
     #[test]
@@ -156,7 +161,7 @@ mod tests {
         let fault = |fault, from, to| [(from, EventKind::FaultBegan { fault }), (to, EventKind::FaultEnded { fault })];
         let calm = calm([fault(0, 10, 20), fault(1, 23, 30)].concat());
         assert_eq!(calm.due(0, 5), 5);
-        assert_eq!(calm.due(0, 12), 42, "neither before nor between the faults is there time enough");
+        assert_eq!(calm.due(0, 12), 42, "the periods before and between the faults are too short");
         assert_eq!(calm.due(12, 2), 22);
         assert_eq!(calm.due(40, 7), 47);
     }

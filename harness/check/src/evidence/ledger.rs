@@ -1,7 +1,8 @@
-//! The history, indexed once for all checkers: what became of each publish, who saw each message, when.
+//! The history, indexed once for all checkers: the outcome of each publish, and which client received each message and
+//! when.
 //!
-//! Points in time are positions in [`History::events`]: they are distinct and totally ordered, so no checker has to
-//! reason about ties. Times in seconds are for the reader only.
+//! Points in time are positions in [`History::events`]. They are distinct and totally ordered, so no checker has to
+//! handle ties. Times in seconds are only for display.
 
 mod lacking;
 
@@ -21,27 +22,26 @@ use crate::evidence::{calm::Calm, letters, memo::Memo, tape::Tape, topology::Top
 /// A position in [`History::events`].
 pub type Position = usize;
 
-/// One publish and all that is known of it; of one through a fanout exchange, one copy for each queue that it may
-/// reach.
+/// A publish with its outcome and its deliveries. A publish that can reach several queues has one `Attempt` per queue.
 pub struct Attempt {
     pub id: MessageId,
     pub queue: QueueId,
-    /// `None`: the default exchange.
+    /// The exchange that the message was published to. `None` for the default exchange.
     pub(crate) exchange: Option<ExchangeId>,
-    /// It comes back if no queue takes it.
+    /// The AMQP `mandatory` flag: the broker returns the message if it is unroutable.
     pub(crate) mandatory: bool,
-    /// It can reach no other queue.
+    /// Whether the publish can be routed to only one queue.
     pub(crate) alone: bool,
-    /// How long it lives, and how long its exchange is to keep it first, in milliseconds.
+    /// The per-message TTL and, in `delay`, the delay in a delayed exchange. Both are in milliseconds.
     pub(crate) ttl: Option<u64>,
     pub(crate) delay: Option<u64>,
-    /// It was not published to this queue, but may come from another one that has given it up.
+    /// Whether the message can reach this queue only by being dead-lettered from another queue.
     pub letter: bool,
     pub channel: ChannelId,
     pub published: Position,
-    /// `None`: the history ends before any outcome.
+    /// The outcome of the publish and its position. `None` if the history ends first.
     pub outcome: Option<(PublishOutcome, Position)>,
-    /// Indices into [`Ledger::sightings`], in order of receipt.
+    /// Indices into [`Ledger::receipts`], in order of receipt.
     pub sightings: Vec<u32>,
 }
 
@@ -63,7 +63,8 @@ impl Attempt {
         }
     }
 
-    /// When the publisher was told that the message is safe. Nobody was promised a dead letter.
+    /// Returns the position of the publisher confirm. Returns `None` for a dead-letter copy, which the confirm does not
+    /// cover.
     pub fn confirmed(&self) -> Option<Position> {
         match self.outcome {
             Some((PublishOutcome::Confirmed, at)) if !self.letter => Some(at),
@@ -72,21 +73,22 @@ impl Attempt {
     }
 }
 
-/// One message received by a client: a delivery, or the answer to a get.
+/// A message received by a client, through `basic.deliver` or `basic.get-ok`.
 pub struct Sighting {
     pub received: Position,
     pub channel: ChannelId,
     pub queue: QueueId,
     pub delivery: Delivery,
-    /// It came as a dead letter, and not by its publish.
+    /// Whether the message reached the queue by dead-lettering.
     pub(crate) dead: bool,
-    /// Its exchange had kept it for later: it arrives at least once, as a dead letter does.
+    /// Whether the message passed through a delayed exchange, which forwards at least once and so may duplicate it.
     pub(crate) delayed: bool,
-    /// Index into [`Ledger::attempts`]; `None` if nothing of that name was ever published.
+    /// Index into [`Ledger::attempts`]. `None` if no message with this id was published.
     pub attempt: Option<u32>,
-    /// The broker cannot have dispatched it before this: the consumer subscribed (or the get was sent) no earlier,
-    /// and what the same channel received up to here from this queue was published no earlier. A channel receives
-    /// what one queue dispatches to it in the order of dispatch.
+    /// A lower bound on the position at which the broker dispatched the message.
+    ///
+    /// The bound is the latest of the subscription (or get) and the publishes of all messages that this channel has
+    /// received from this queue so far. This is valid because a channel receives a queue's messages in dispatch order.
     pub dispatched_after: Position,
 }
 
@@ -95,7 +97,7 @@ impl Sighting {
         !self.delivery.redelivered
     }
 
-    /// Whether it came straight from its publish, and so once.
+    /// Returns whether the message was neither dead-lettered nor delayed, and so must be enqueued only once.
     pub(crate) fn direct(&self) -> bool {
         !self.dead && !self.delayed
     }
@@ -112,8 +114,8 @@ pub(crate) struct Subscription {
     pub(crate) channel: ChannelId,
     pub(crate) queue: QueueId,
     pub(crate) no_ack: bool,
-    /// When the client heard that it consumes, sent its cancel, and knew that nothing more would come; recorded only
-    /// where the scenario changes queues.
+    /// `attached`, `cancelled` and `ended` are the positions at which the client received `consume-ok`, sent
+    /// `basic.cancel`, and learned that the consumer had ended. They are recorded only in scenarios that change queues.
     pub(crate) attached: Option<Position>,
     pub(crate) cancelled: Option<Position>,
     pub(crate) ended: Option<Position>,
@@ -124,14 +126,14 @@ pub struct Get {
     pub(crate) channel: ChannelId,
     pub queue: QueueId,
     pub(crate) no_ack: bool,
-    /// When the answer came and whether it was "empty"; `None` if none ever came.
+    /// The position of the reply, and whether it was `get-empty`. `None` if no reply arrived.
     pub reply: Option<(Position, bool)>,
 }
 
-/// How the final drain went.
+/// The result of the final drain.
 pub(crate) enum Drain {
     Complete(Position),
-    /// With the reason.
+    /// The drain did not complete, for the given reason.
     Failed(String),
 }
 
@@ -140,72 +142,76 @@ pub struct FaultWindow {
     pub fault: u32,
     pub(crate) began: Position,
     pub(crate) ended: Option<Position>,
-    /// Whom it may harm; of an operator's step, and of histories that do not tell, nobody.
+    /// The nodes and clients that the fault may affect. Empty for operator actions and in histories that do not record
+    /// targets.
     pub victims: Vec<Victim>,
 }
 
-/// One end of a node's process.
+/// An exit of a node's process, for any reason.
 pub struct Crash {
     pub node: NodeId,
     pub at: Position,
     pub(crate) how: NodeDown,
 }
 
-/// A loss that no broker can make up for.
+/// A data loss that no broker could recover from.
 #[derive(Clone)]
 pub(crate) struct BeyondRecovery {
-    /// What was broken before this is nobody's fault but the broker's.
+    /// The position of the loss. Violations before this position still count against the broker.
     pub(crate) at: Position,
     pub(crate) why: String,
 }
 
 pub struct Ledger<'h> {
     pub history: &'h History,
-    /// More will happen: what is missing may still come.
+    /// Whether the run is still in progress, so that missing events may yet arrive.
     pub(crate) goes_on: bool,
-    /// In order of publish.
+    /// All publishes, in the order in which they were sent.
     pub attempts: Vec<Attempt>,
-    /// The first copy of each.
+    /// For each message id, the index of its first copy in `attempts`.
     by_id: BTreeMap<MessageId, u32>,
-    /// In order of receipt.
+    /// All messages that clients received, in order of receipt.
     pub sightings: Vec<Sighting>,
     pub channels: BTreeMap<ChannelId, Channel>,
-    /// In order of time.
+    /// All `basic.consume` requests, in the order in which they were sent.
     pub(crate) subscriptions: Vec<Subscription>,
-    /// In order of sending.
+    /// All `basic.get` requests, in the order in which they were sent.
     pub gets: Vec<Get>,
     pub faults: Vec<FaultWindow>,
     pub crashes: Vec<Crash>,
     pub(crate) healed: Option<Position>,
-    /// When the drain last set out to go round all nodes.
+    /// The position at which the final drain started its last pass over the nodes.
     pub(crate) drain_round: Option<Position>,
     pub(crate) drain: Drain,
     pub groups: BTreeMap<GroupId, String>,
-    /// Nodes that lost synced data.
+    /// Nodes that lost fsynced data.
     pub(crate) wiped: BTreeSet<NodeId>,
-    /// The newest voters and learners of each group, and the index from which on they count.
+    /// The latest membership of each group: the log index at which it takes effect, then the voters and the learners.
     members: BTreeMap<GroupId, (u64, [Vec<NodeId>; 2])>,
-    /// Who has closed a group, at any time.
+    /// For each group, the nodes that have ever closed it.
     closed: BTreeMap<GroupId, BTreeSet<NodeId>>,
-    /// Queues whose own logs say that they were deleted. A member that joined a moment before never opens their groups.
+    /// Queues whose deletion is recorded in their log. `closed` is not sufficient, because a member that joined just
+    /// before the deletion never opens the group.
     ended: BTreeSet<GroupId>,
     deleted: BTreeSet<GroupId>,
-    /// Nodes that ended and had lost synced data of a group, and have not said since that they are whole there.
+    /// Replicas that lost fsynced data, whose process then exited, and that have not yet reported being restored.
     lacking: BTreeSet<(NodeId, GroupId)>,
-    /// When a majority was first lost, and which.
+    /// The first time at which data loss left the cluster or a group without an intact majority.
     majority_lost: Option<BeyondRecovery>,
-    /// The voters with which the metadata began.
+    /// The initial voters of the metadata group.
     founders: Vec<NodeId>,
-    /// Each time that one of them lost its disk while all others still lacked theirs. They may begin a new cluster.
+    /// The positions at which an initial voter lost its disk while no other initial voter had its data. The nodes may
+    /// then bootstrap a new cluster.
     pub(crate) founders_lost: Vec<Position>,
-    /// Positions of the events that are no observations: one in seven of a busy run's.
+    /// The positions of all events except broker-internal observations. In a busy run, that is about one event in
+    /// seven.
     outside: Vec<Position>,
     pub(super) memo: Memo,
     tape: OnceCell<Tape<'h>>,
     calm: OnceCell<Calm>,
     declined: OnceCell<BTreeMap<usize, Decliner>>,
     pub(crate) topology: Topology,
-    /// Queues to which messages were published that expire by themselves or come later.
+    /// Queues that were sent messages with a per-message TTL or a delay.
     pub(crate) by_time: BTreeSet<QueueId>,
 }
 
@@ -224,7 +230,7 @@ impl<'h> Ledger<'h> {
             crashes: Vec::new(),
             healed: None,
             drain_round: None,
-            drain: Drain::Failed("the history ends before the final drain did".to_owned()),
+            drain: Drain::Failed("the history ends before the final drain finished".to_owned()),
             groups: BTreeMap::new(),
             wiped: BTreeSet::new(),
             members: BTreeMap::new(),
@@ -243,7 +249,8 @@ impl<'h> Ledger<'h> {
             topology: Topology::new(history),
             by_time: BTreeSet::new(),
         };
-        // Publishes first: a phantom must be told from a message that was delivered before it was published.
+        // Index publishes first, to distinguish a message that was never published from one delivered before its
+        // publish.
         let mut routed = None;
         for (at, event) in history.events.iter().enumerate() {
             match event.kind {
@@ -267,12 +274,13 @@ impl<'h> Ledger<'h> {
         ledger
     }
 
-    /// Of a history that goes on.
+    /// Indexes the history of a run that is still in progress.
     pub(crate) fn of_a_part(history: &'h History) -> Self {
         Self { goes_on: true, ..Self::new(history) }
     }
 
-    /// Whether events around `at` may have been forgotten. All were judged before that.
+    /// Returns whether `at` is in the prefix of the history from which events may have been pruned. That prefix was
+    /// checked before it was pruned.
     pub(crate) fn among_gaps(&self, at: Position) -> bool {
         at < self.history.forgotten.gaps_end
     }
@@ -303,13 +311,13 @@ impl<'h> Ledger<'h> {
         }
     }
 
-    /// Whether somebody has seen the message as a dead letter.
+    /// Returns whether any client received the message as a dead letter.
     pub(crate) fn came_dead(&self, attempt: &Attempt) -> bool {
         let mut copies = self.copies(attempt.id).map(|copy| &self.attempts[copy]);
         copies.any(|copy| self.sightings_of(copy).any(|sighting| sighting.dead))
     }
 
-    /// The positions of all copies of one publish.
+    /// Returns the range of `attempts` that holds the per-queue copies of one publish.
     fn copies(&self, id: MessageId) -> std::ops::Range<usize> {
         let Some(&first) = self.by_id.get(&id) else { return 0..0 };
         let first = first as usize;
@@ -398,7 +406,7 @@ impl<'h> Ledger<'h> {
             }
             &EventKind::SyncedDataLost { node } => {
                 self.wiped.insert(node);
-                // A node that runs has it all in mind; what its disk has lost, it lacks once its process ends.
+                // Disk damage counts as data loss only after the process exits, because the data is still in memory.
                 if pass.down.contains(&node) {
                     self.loses(node, at);
                 } else {
@@ -446,18 +454,20 @@ impl<'h> Ledger<'h> {
         }
     }
 
-    /// The channel's latest subscription to the queue.
+    /// Returns the channel's latest subscription to the queue.
     fn subscription(&mut self, channel: ChannelId, queue: QueueId) -> Option<&mut Subscription> {
         self.subscriptions.iter_mut().rfind(|known| known.channel == channel && known.queue == queue)
     }
 
-    /// Whether the group's queue was deleted. Then every member closes the group, the one sooner, the other later; a
-    /// single one has forgotten it.
+    /// Returns whether the group's queue was deleted.
+    ///
+    /// After a delete, every member eventually closes the group. If only one of several members closes it, that member
+    /// has lost the group, which is not a delete.
     pub(crate) fn is_deleted(&self, group: GroupId) -> bool {
         self.deleted.contains(&group)
     }
 
-    /// Whether `node` is a member of the group at the end, as far as anybody told.
+    /// Returns whether `node` is in the last reported membership of the group. Returns `true` if none was reported.
     pub(crate) fn is_member(&self, node: NodeId, group: GroupId) -> bool {
         self.members.get(&group).is_none_or(|(_, members)| members.iter().flatten().any(|member| *member == node))
     }
@@ -478,7 +488,8 @@ impl<'h> Ledger<'h> {
         });
         let published = attempt.map_or(0, |index| self.attempts[index as usize].published);
         let floor = pass.floors.entry((channel, queue)).or_insert(0);
-        // A publish after the receipt is a phantom's matter; it must not push the bound past the receipt.
+        // Ignore a publish that comes after the receipt, so that the bound stays before the receipt. `no-phantom`
+        // reports that case.
         *floor = (*floor).max(asked).max(if published < at { published } else { 0 });
         let dispatched_after = *floor;
         if let Some(index) = attempt {
@@ -496,27 +507,27 @@ impl<'h> Ledger<'h> {
         });
     }
 
-    /// The queues' logs, told once. Made when the first checker asks for it.
+    /// Returns the applied log of every queue, deduplicated across replicas. Computed on first use.
     pub fn tape(&self) -> &Tape<'h> {
         self.tape.get_or_init(|| Tape::new(self))
     }
 
-    /// What clients received after others had had no room for it: see [`unseen`].
+    /// Returns the receipts of messages that a channel had earlier declined because its shared prefetch was full.
     pub(crate) fn declined(&self) -> &BTreeMap<usize, Decliner> {
         self.declined.get_or_init(|| unseen::declined(self))
     }
 
-    /// When whom a fault may have harmed. Made when the first checker asks for it.
+    /// Returns the intervals in which faults affected each node and client. Computed on first use.
     pub(crate) fn calm(&self) -> &Calm {
         self.calm.get_or_init(|| Calm::new(self.history, self.goes_on))
     }
 
-    /// When the event at `at` happened.
+    /// Returns the time of the event at `at`.
     pub fn time(&self, at: Position) -> Nanos {
         self.history.events[at].at
     }
 
-    /// When the history ends.
+    /// Returns the time of the last event.
     pub(crate) fn end(&self) -> Nanos {
         self.history.events.last().map_or(Nanos(0), |event| event.at)
     }
@@ -525,7 +536,7 @@ impl<'h> Ledger<'h> {
         attempt.sightings.iter().map(|&index| &self.sightings[index as usize])
     }
 
-    /// All observations with their positions and nodes.
+    /// Returns all broker-internal observations with their positions and nodes.
     pub fn observations(&self) -> impl Iterator<Item = (Position, NodeId, &'h Observation)> {
         self.history.events.iter().enumerate().filter_map(|(at, event)| match &event.kind {
             EventKind::Observed { node, observation } => Some((at, *node, observation)),
@@ -533,12 +544,12 @@ impl<'h> Ledger<'h> {
         })
     }
 
-    /// All events but observations, with their positions: what clients, faults and the run itself did.
+    /// Returns the client, fault and run events with their positions, skipping broker-internal observations.
     pub(crate) fn outside_events(&self) -> impl Iterator<Item = (Position, &'h Event)> {
         self.outside.iter().map(|&at| (at, &self.history.events[at]))
     }
 
-    /// The cluster's members at the end.
+    /// Returns the members of the cluster at the end of the history.
     pub(crate) fn cluster(&self) -> BTreeSet<NodeId> {
         match self.members.get(&GroupId::META) {
             Some((_, members)) => members.iter().flatten().copied().collect(),
@@ -546,7 +557,8 @@ impl<'h> Ledger<'h> {
         }
     }
 
-    /// The first event of each member's last run, if it runs at the end; `Some(0)` for a node that was always up.
+    /// Returns the position of each member's last start: `None` if the node is down at the end, `Some(0)` if it was
+    /// always up.
     pub(crate) fn running(&self) -> BTreeMap<NodeId, Option<Position>> {
         let mut running: BTreeMap<NodeId, Option<Position>> =
             self.history.nodes.iter().map(|&node| (node, Some(0))).collect();
@@ -563,11 +575,11 @@ impl<'h> Ledger<'h> {
     }
 }
 
-/// What the indexing pass has to remember on its way.
+/// Temporary state for the pass that indexes the history.
 #[derive(Default)]
 struct Pass {
     down: BTreeSet<NodeId>,
-    /// Nodes that run, and whose disks have lost what was synced there.
+    /// Running nodes whose disks have lost fsynced data.
     damaged: BTreeSet<NodeId>,
     floors: BTreeMap<(ChannelId, QueueId), Position>,
     gets: BTreeMap<ChannelId, usize>,

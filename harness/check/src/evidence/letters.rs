@@ -1,4 +1,4 @@
-//! What queues were declared to do by themselves, and where what they give up may go.
+//! Looks up queue arguments (TTL, limits, priorities) and follows dead-letter routes.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use warren_platform::{GroupId, Reason};
 
 use crate::evidence::{ledger::Ledger, pairing};
 
-/// Of a queue that does nothing by itself.
+/// The rules of a queue that was declared without arguments.
 static NONE: QueueRules = QueueRules {
     ttl_ms: None,
     length_max: None,
@@ -28,8 +28,8 @@ fn rules(history: &History, queue: QueueId) -> &QueueRules {
     history.rules.get(queue.0 as usize).unwrap_or(&NONE)
 }
 
-/// The queues that may get what is published to `queues` as dead letters, each once; those that it was published to may
-/// be among them.
+/// Returns the queues that are reachable from `queues` by dead-lettering, without duplicates. The result can include
+/// members of `queues`.
 pub fn reached_from(history: &History, queues: &[QueueId]) -> Vec<QueueId> {
     let mut reached = Vec::new();
     let mut left = queues.to_vec();
@@ -44,24 +44,25 @@ pub fn reached_from(history: &History, queues: &[QueueId]) -> Vec<QueueId> {
     reached
 }
 
-/// Why a queue gave a message up, as the rest of a sentence.
+/// Returns the reason for dropping or dead-lettering a message, as a clause to follow "because".
 pub fn why(reason: Reason) -> &'static str {
     match reason {
         Reason::Rejected => "a client had rejected it",
-        Reason::Expired => "its time to live was over",
+        Reason::Expired => "its TTL had expired",
         Reason::Length => "the queue was full",
-        Reason::DeliveryLimit => "it had been put back too often",
+        Reason::DeliveryLimit => "it had reached the delivery limit",
     }
 }
 
-/// Where a message may end that its queue gives up.
+/// Where on its dead-letter route a message may be dropped without being delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// Somebody has to get it.
+    /// The message cannot be dropped, so a client must receive it.
     Delivered,
-    /// The queue itself may drop it unseen.
+    /// The original queue may drop the message.
     Here,
-    /// One that it goes on to may, or somebody may have emptied that one, or it comes round to where it was.
+    /// The message may be dropped after dead-lettering: by a later queue, by a purge or delete of that queue, or in a
+    /// dead-letter cycle.
     Elsewhere,
 }
 
@@ -79,8 +80,10 @@ impl Ledger<'_> {
         queue.map_or(&NONE, |queue| self.rules(QueueId(queue as u32)))
     }
 
-    /// How the way of a message that nobody has seen may have ended; `expires`: its publisher let it live for a while.
-    /// If it is `forwarded`, as a dead letter or after a delay, no nack says that a full queue has passed it on.
+    /// Returns where an undelivered message of `queue` may have been dropped.
+    ///
+    /// `expires` means that the message has a per-message TTL. `forwarded` means that it arrives as a dead letter or
+    /// from a delayed exchange, so no nack reveals that a full queue has dead-lettered it.
     pub(crate) fn end_unseen(&self, queue: QueueId, expires: bool, forwarded: bool) -> End {
         let passes_on = |at: QueueId| {
             let rules = self.rules(at);
@@ -103,7 +106,7 @@ impl Ledger<'_> {
         End::Delivered
     }
 
-    /// Whether messages of the queue leave it in another order than they came, or without anybody's word.
+    /// Returns whether the queue may reorder messages, or remove them without a client's request.
     pub(crate) fn has_own_order(&self, queue: QueueId) -> bool {
         let rules = self.rules(queue);
         let gets_letters = self.history.rules.iter().any(|other| other.letter_queues().any(|to| to == queue));
@@ -114,7 +117,7 @@ impl Ledger<'_> {
             || self.by_time.contains(&queue)
     }
 
-    /// The messages that clients have received, by queue and number there.
+    /// Returns the ids of all messages that clients received, keyed by group and message number.
     pub(crate) fn numbered(&self) -> BTreeMap<(GroupId, u64), MessageId> {
         let pairs = pairing::pair(self);
         let numbers = self.sightings.iter().filter_map(|sighting| {

@@ -1,4 +1,4 @@
-//! What several checkers derive from one history is worked out once.
+//! Caches data that several checkers derive from the same history.
 
 use std::{
     any::{Any, TypeId},
@@ -9,17 +9,18 @@ use std::{
 
 use super::ledger::Ledger;
 
-/// Results, by the functions that made them.
+/// Cached results, keyed by the type of the function that computed them.
 #[derive(Default)]
 pub(super) struct Memo(RefCell<BTreeMap<TypeId, Rc<dyn Any>>>);
 
 impl Ledger<'_> {
-    /// What `derive` makes of this ledger. It is called the first time only, so it must capture nothing.
+    /// Returns `derive(self)`, computed on the first call and then cached. The cache key is the type of `derive`, so it
+    /// must not capture anything.
     pub(crate) fn once<T: 'static, F: FnOnce(&Ledger<'_>) -> T + 'static>(&self, derive: F) -> Rc<T> {
-        const { assert!(size_of::<F>() == 0, "only a plain function is known by its type") };
+        const { assert!(size_of::<F>() == 0, "a memoized function must not capture anything") };
         let known = self.memo.0.borrow().get(&TypeId::of::<F>()).cloned();
         if let Some(known) = known {
-            return known.downcast().expect("a function has one type of result");
+            return known.downcast().expect("the cached value has the function's return type");
         }
         let derived = Rc::new(derive(self));
         self.memo.0.borrow_mut().insert(TypeId::of::<F>(), derived.clone());

@@ -1,4 +1,4 @@
-//! What all checkers share: the history, indexed, and how a verdict is told.
+//! Code shared by all checkers: indexes over the history, and the formatting of verdicts.
 
 pub(crate) mod calm;
 pub mod ledger;

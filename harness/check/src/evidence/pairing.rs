@@ -1,8 +1,8 @@
-//! Which channel of a node a client's channel is, and which message a delivery tag was.
+//! Matches client-side channels and delivery tags with the broker's channel numbers and message numbers.
 //!
-//! A client knows its channel by a name of the run, and messages by their publisher's; a node numbers both on its own.
-//! The node tells where each channel's client connected from, and a client has one channel at a time: its channel is
-//! the latest that it opened on that node.
+//! Clients identify channels by run-wide ids and messages by the publisher's ids. A node numbers both independently.
+//! The node reports the client address of each channel, and a client has one channel at a time. A client's channel is
+//! therefore the latest channel opened on that node from its address.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -11,7 +11,8 @@ use warren_platform::{GroupId, NodeId, Observation};
 
 use crate::evidence::ledger::{Ledger, Position};
 
-/// A message in its queue, at one of its attempts: how often it was put back before.
+/// Identifies one assignment of a message to a channel: the queue, the message number, and the number of earlier
+/// requeues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Given {
     pub group: GroupId,
@@ -19,19 +20,19 @@ pub struct Given {
     pub(crate) count: u32,
 }
 
-/// A client's channel as its node knows it.
+/// The broker's view of a client's channel.
 #[derive(Clone)]
 pub struct Paired {
     pub(crate) node: NodeId,
     pub(crate) number: u64,
     pub(crate) opened: Position,
-    /// What the node sent under each delivery tag.
+    /// The assignment that the node sent under each delivery tag.
     pub sent: BTreeMap<u64, Given>,
-    /// The first tag that it used a second time.
+    /// The first delivery tag that the node used twice on this channel.
     pub(crate) reused: Option<Reused>,
 }
 
-/// A delivery tag that names two deliveries of one channel.
+/// A delivery tag that was used for two deliveries on one channel.
 #[derive(Clone)]
 pub(crate) struct Reused {
     pub(crate) tag: u64,
@@ -40,7 +41,8 @@ pub(crate) struct Reused {
     pub(crate) at: Position,
 }
 
-/// The client channels whose node told of them, and whose tags name one delivery each.
+/// Maps client channels to broker channels. Omits channels that the node did not report and channels with a reused
+/// delivery tag.
 pub fn pair(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
     let mut pairs = pair_all(ledger);
     if pairs.values().any(|paired| paired.reused.is_some()) {
@@ -49,7 +51,7 @@ pub fn pair(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
     pairs
 }
 
-/// The client's channel that was channel `number` of `node` at `at`, and when it was opened.
+/// Returns the client channel that had channel `number` on `node` at `at`, and the position at which it was opened.
 pub fn at(
     pairs: &BTreeMap<ChannelId, Paired>,
     node: NodeId,
@@ -60,14 +62,14 @@ pub fn at(
     same.map(|(id, pair)| (*id, pair.opened)).max_by_key(|(_, opened)| *opened)
 }
 
-/// The same as [`pair`], with those that have used a tag twice.
+/// Maps client channels to broker channels, including channels with a reused delivery tag.
 pub(crate) fn pair_all(ledger: &Ledger<'_>) -> Rc<BTreeMap<ChannelId, Paired>> {
     ledger.once(find_pairs)
 }
 
 fn find_pairs(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Paired> {
     let mut told: Vec<Paired> = Vec::new();
-    // By the node's number for it, in the node's present life; and the latest of each client.
+    // Indices into `reported`: by channel number in the node's current incarnation, and the latest for each client.
     let mut numbered: BTreeMap<(NodeId, u64), usize> = BTreeMap::new();
     let mut latest: BTreeMap<(NodeId, &str), usize> = BTreeMap::new();
     let mut pairs: BTreeMap<ChannelId, usize> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Whom a witness is about: the nodes and clients that it names, so that nothing is told of others.
+//! Finds the nodes and clients involved in a witness, so that unrelated faults can be left out of it.
 
 use std::collections::BTreeSet;
 
@@ -7,23 +7,23 @@ use warren_platform::{NodeId, Observation};
 
 use crate::evidence::ledger::{FaultWindow, Ledger, Position};
 
-/// What sentences call the group that knows queues and members.
+/// The display name of the Raft group that stores queue definitions and cluster membership.
 pub const METADATA: &str = "meta";
 
-/// Whether who may have been harmed is one of `parties`. Where either is not known, it may be.
+/// Returns whether any of a fault's `victims` is among `participants`. An empty list means unknown and always matches.
 pub fn concerns(victims: &[Victim], parties: &BTreeSet<Victim>) -> bool {
     victims.is_empty() || parties.is_empty() || victims.iter().any(|victim| parties.contains(victim))
 }
 
 impl Ledger<'_> {
-    /// The nodes and clients of a witness: those of its events, and those that its sentence names.
+    /// Returns the nodes and clients that appear in a witness's events or explanation.
     pub(crate) fn parties(&self, sentence: &str, events: &[Position]) -> BTreeSet<Victim> {
         let mut parties = self.named_in(sentence);
         events.iter().for_each(|at| self.add_parties(*at, &mut parties));
         parties
     }
 
-    /// The nodes and clients that a text names.
+    /// Returns the nodes and clients whose names appear in `text`.
     pub fn named_in(&self, text: &str) -> BTreeSet<Victim> {
         let words = words(text);
         let nodes = self.history.nodes.iter().filter(|node| words.contains(node.to_string().as_str()));
@@ -31,14 +31,14 @@ impl Ledger<'_> {
         nodes.copied().map(Victim::Node).chain(clients.map(|(client, _)| Victim::Client(client))).collect()
     }
 
-    /// The queues that a text names, and the metadata.
+    /// Returns the queue names that appear in `text`, and [`METADATA`] if it appears.
     pub fn groups_in(&self, text: &str) -> BTreeSet<&str> {
         let words = words(text);
         let known = self.groups.values().chain(&self.history.queues).map(String::as_str);
         known.chain([METADATA]).filter(|name| words.contains(name)).collect()
     }
 
-    /// Whether `fault` is an operator's step in other queues than those that `sentence` is about.
+    /// Returns whether `fault` is an operator action that affects only queues not mentioned in `explanation`.
     pub(crate) fn is_elsewhere(&self, fault: &FaultWindow, sentence: &str) -> bool {
         let Some(step) = self.history.faults.get(fault.fault as usize) else { return false };
         let (changed, meant) = (self.groups_in(step), self.groups_in(sentence));
@@ -85,7 +85,7 @@ fn words(text: &str) -> BTreeSet<&str> {
     text.split(separates).map(|word| word.trim_end_matches(['.', '\''])).collect()
 }
 
-/// The node whose client an observation speaks of.
+/// Returns the node that hosts the client channel which the observation refers to.
 fn owner(observation: &Observation) -> Option<NodeId> {
     match observation {
         Observation::Assigned { owner, .. }

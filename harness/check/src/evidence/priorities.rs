@@ -1,4 +1,4 @@
-//! The priorities that clients asked for their consumers, by the numbers that nodes have for their channels.
+//! Looks up consumer priorities by node and broker-side channel number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use warren_platform::NodeId;
 
 use crate::evidence::{ledger::Ledger, pairing::pair};
 
-/// `None`: nobody asked for one.
+/// Consumer priorities by node and channel number. Holds `None` if no consumer in the run set a priority.
 pub(crate) struct Priorities(Option<BTreeMap<(NodeId, u64), Option<i32>>>);
 
 impl Priorities {
@@ -29,7 +29,8 @@ impl Priorities {
         Self(Some(known))
     }
 
-    /// `None` if it is not known: a restarted node uses its numbers again, perhaps for another priority.
+    /// Returns the priority of the channel's consumers. Returns `None` if it is unknown, for example because a
+    /// restarted node reused the channel number with another priority.
     pub(crate) fn of(&self, node: NodeId, channel: u64) -> Option<i32> {
         self.0.as_ref().map_or(Some(0), |known| *known.get(&(node, channel))?)
     }

@@ -1,8 +1,8 @@
-//! What happened to each queue, in the order of its log and each fact once: replicas tell the same of the same entry,
-//! so the first that applied an entry is believed.
+//! The effects of each queue's log entries, in log order. All replicas report the same effects for an entry, so only
+//! the first report is used.
 //!
-//! A replica tells what an entry did right before it tells that it applied it. What a crash cuts off in between is
-//! dropped; another replica, or the same one after its restart, tells it again.
+//! A replica reports the effects of an entry immediately before its `Applied` event. If it crashes in between, the
+//! partial report is dropped. Another replica, or this replica after a restart, reports the entry again.
 
 use std::collections::BTreeMap;
 
@@ -14,29 +14,29 @@ use crate::{
     raft::logs::Entry,
 };
 
-/// One thing that an entry did.
+/// One effect of applying a log entry, such as an enqueue or an assignment.
 pub struct Fact<'h> {
-    /// When the first replica told it.
+    /// The position at which the effect was first reported.
     pub at: Position,
-    /// That replica.
+    /// The replica that first reported the effect.
     pub(crate) node: NodeId,
     pub what: &'h Observation,
 }
 
-/// What is known of one queue.
+/// The applied log entries of one queue, with their effects.
 #[derive(Default)]
 pub struct QueueTape<'h> {
-    /// In log order; [`Observation::Applied`] ends each entry.
+    /// The effects in log order. The effects of each entry end with [`Observation::Applied`].
     pub facts: Vec<Fact<'h>>,
-    /// It begins with the queue: nothing is known only from a snapshot.
+    /// Whether the log is known from entry 1, rather than from a snapshot.
     pub whole: bool,
-    /// Why it ends early.
+    /// The reason why the rest of the log could not be reconstructed, if any.
     pub(crate) broken: Option<String>,
-    /// By index, in order.
+    /// The applied entries with their indexes, in ascending order.
     entries: Vec<(u64, Entry)>,
 }
 
-/// All queues, and what nodes sent to clients.
+/// The applied logs of all queues, and the deliveries that nodes sent to clients.
 #[derive(Default)]
 pub struct Tape<'h> {
     pub queues: BTreeMap<GroupId, QueueTape<'h>>,
@@ -78,7 +78,7 @@ impl<'h> Tape<'h> {
         tape
     }
 
-    /// Why some queue cannot be judged to its end, if so.
+    /// Returns the reason why some queue's log could not be fully reconstructed, if any.
     pub(crate) fn broken(&self, ledger: &Ledger<'_>) -> Option<String> {
         self.queues.iter().find_map(|(group, queue)| {
             let reason = queue.broken.as_ref()?;
@@ -88,7 +88,8 @@ impl<'h> Tape<'h> {
 }
 
 impl<'h> QueueTape<'h> {
-    /// `among_gaps`: entries before this one may have been forgotten.
+    /// Records an applied entry. If `allow_gap` is set, earlier entries may have been pruned and a skipped index is not
+    /// an error.
     fn apply(&mut self, index: u64, entry: Entry, facts: Vec<Fact<'h>>, among_gaps: bool) {
         if self.broken.is_some() {
             return;
@@ -99,7 +100,7 @@ impl<'h> QueueTape<'h> {
             self.entries.push((index, entry));
             self.facts.extend(facts);
         } else if index > next {
-            self.broken = Some(format!("no replica reported what entries {next} to {} did", index - 1));
+            self.broken = Some(format!("no replica reported the effects of entries {next} to {}", index - 1));
         } else if self.entry(index).is_some_and(|known| known != entry) {
             self.broken = Some(format!("replicas applied different entries at {index}"));
         }
@@ -111,7 +112,7 @@ impl<'h> QueueTape<'h> {
     }
 }
 
-/// The queue, if the observation says what an entry did there.
+/// Returns the queue's group if the observation is an effect of a log entry.
 pub(crate) fn group_of_fact(observation: &Observation) -> Option<GroupId> {
     match *observation {
         Observation::Enqueued { group, .. }

@@ -1,24 +1,25 @@
-//! Which queues and bindings there were at which time, as far as the clients' own requests tell, and what was taken
-//! away with them.
+//! Infers from client requests when each queue and binding existed, and which messages purges and deletes may have
+//! removed.
 //!
-//! Intervals, in positions of the history. A change takes effect at one moment from its sending to its answer. One that
-//! was refused takes none; one that was never answered may take effect at any moment from its sending on. So:
-//! - A queue is *certainly there* from the answer to a `queue.declare` until the sending of the next `queue.delete`
-//!   that may come after that declaration, which is any that was answered after the declaration was sent. A binding
-//!   likewise, with `queue.bind` and `queue.unbind`; it goes with its queue and with its exchange, too.
-//! - A confirmed message was *certainly put into* a queue if the way there was certainly there all the time from its
-//!   publish to its confirm; or if it was mandatory, did not come back, and could go nowhere else. Otherwise there is a
-//!   moment at which it may rightly have been confirmed and dropped.
-//! - A fanout exchange owes a message to each queue that was certainly bound, whichever node it was published through.
-//! - A message that was certainly there may go with a `queue.purge` or `queue.delete` that was answered after the
-//!   publish was sent, up to the first delete that ended the life of the queue that the message was in. A delete with
-//!   `if-empty` takes nothing: a queue that holds a message is not empty. A delete with `if-unused` takes nothing if a
-//!   consumer was attached all the time from its sending to its answer.
+//! Intervals are in history positions. A change takes effect at one instant between its request and its reply. A
+//! refused change has no effect. An unanswered change may take effect at any time after its request. Therefore:
+//! - A queue *definitely exists* from the reply to a `queue.declare` until the sending of the next `queue.delete` that
+//!   may be ordered after it. That is any delete answered after the declare was sent. Bindings follow the same rule
+//!   with `queue.bind` and `queue.unbind`, and are also removed with their queue or exchange.
+//! - A confirmed message was *definitely enqueued* if its route definitely existed from the publish to the confirm, or
+//!   if it was mandatory, was not returned, and had no other possible destination. Otherwise a correct broker may have
+//!   confirmed and dropped it.
+//! - A fanout exchange must route a message to every definitely bound queue, regardless of the node that received the
+//!   publish.
+//! - An enqueued message may be removed by a `queue.purge` or `queue.delete` that was answered after the publish was
+//!   sent, up to the first delete of that incarnation of the queue. A delete with `if-empty` removes no messages. A
+//!   delete with `if-unused` removes none if a consumer was attached from its request to its reply.
 //!
-//! A queue's log tells how many messages purges and deletes took. If more are missing than that, some are lost,
-//! whichever.
+//! A queue's log shows how many messages purges and deletes removed. If more are missing, some were lost, although it
+//! is unknown which.
 //!
-//! Where the history has no changes at all, every queue is there all the time: each client declares its own.
+//! If the history has no topology changes, every queue always exists, because each client declares the queues that it
+//! uses.
 
 use std::{
     cell::OnceCell,
@@ -35,24 +36,24 @@ use crate::evidence::{
     windows::{Turns, Window, around, is_within, windows},
 };
 
-/// A change that a client asked for.
+/// A client's request to change the topology, and its outcome.
 pub(crate) struct Asked {
     pub(crate) client: ClientId,
     pub(crate) change: Change,
     pub(crate) sent: Position,
-    /// [`Position::MAX`]: never.
+    /// The position of the reply, or [`Position::MAX`] if none arrived.
     pub(crate) answered: Position,
     pub(crate) outcome: ChangeOutcome,
 }
 
-/// So many events show which messages are missing.
+/// Maximum number of events in a witness for missing messages.
 const WITNESS_EVENTS: usize = 20;
 
-/// Something that took messages out of a queue, or may have.
+/// A purge or delete that may have removed messages from a queue.
 struct Removal {
     sent: Position,
     answered: Position,
-    /// It is a delete, not a purge.
+    /// `true` for a delete, `false` for a purge.
     deletes: bool,
     if_empty: bool,
     if_unused: bool,
@@ -64,27 +65,29 @@ struct Removals {
     reach: OnceCell<Reach>,
 }
 
-/// What a queue's removals explain, but for those that take nothing: when they were answered, and the earliest sending
-/// among them and all that were answered later. In order of the answers.
+/// A search index over the purges and deletes of a queue that can have removed messages, sorted by reply position.
+///
+/// Each element holds a reply position and the earliest request position among this removal and all removals answered
+/// later.
 struct Reach(Vec<(Position, Position)>);
 
 #[derive(Default)]
 pub(crate) struct Topology {
-    /// By their ids.
+    /// All change requests, indexed by change id.
     pub(crate) changes: Vec<Asked>,
     fanouts: BTreeSet<ExchangeId>,
     queues: BTreeMap<QueueId, Vec<Window>>,
-    /// By the exchange, the queue, and the binding's number there.
+    /// The windows in which each binding definitely existed, keyed by exchange, queue and binding number.
     bindings: BTreeMap<(ExchangeId, QueueId, u16), Vec<Window>>,
-    /// When they were certainly not there, after they had been removed.
+    /// The windows in which each removed binding definitely did not exist.
     unbound: BTreeMap<(ExchangeId, QueueId, u16), Vec<Window>>,
     publishing: BTreeMap<ClientId, Publishing>,
     removals: BTreeMap<QueueId, Removals>,
-    /// When queues were declared, or may have been.
+    /// The request and reply positions of each `queue.declare` that may have succeeded.
     declared: BTreeMap<QueueId, Vec<(Position, Position)>>,
     /// When the first request to delete a queue or an exchange was sent.
     first_delete: Option<Position>,
-    /// Clients that asked for changes.
+    /// Clients that requested topology changes.
     admins: BTreeSet<ClientId>,
 }
 
@@ -162,30 +165,31 @@ impl Topology {
         self.unbound = bindings.iter().map(|(of, turns)| (*of, windows(&turns.ends, &turns.makes))).collect();
     }
 
-    /// Whether anybody has asked for a change.
+    /// Returns whether any client requested a topology change.
     pub(crate) fn has_changes(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// Whether a change explains that the broker ended `client`'s channel at `at`, with that answer: a queue may have
-    /// been deleted under it, or what it asked for was refused.
+    /// Returns whether a topology change explains why the broker closed `client`'s channel at `at` with `reply`: either
+    /// a queue or exchange may have been deleted, or the client's change was refused.
     pub(crate) fn explains(&self, answer: &str, client: ClientId, at: Position) -> bool {
         let gone = ["consumer cancelled by the broker", "404 ", "NOT_FOUND"].iter().any(|words| answer.contains(words));
         let refused = answer.contains("406 ");
         gone && self.first_delete.is_some_and(|deleted| deleted < at) || refused && self.admins.contains(&client)
     }
 
-    /// How a client publishes, if there is more to it than the name of a queue.
+    /// Returns the client's publish options, or `None` if it simply publishes to a queue by name.
     pub(crate) fn publishing(&self, client: ClientId) -> Option<&Publishing> {
         self.publishing.get(&client)
     }
 
-    /// The bindings that take a message of `publisher` at an exchange, `None` if the queue's name or nothing decides.
+    /// Returns the bindings that match the messages of `publisher`. Returns `None` if routing is by queue name or by
+    /// fanout.
     fn taken_by(&self, publisher: ClientId) -> Option<&[(QueueId, u16)]> {
         self.publishing.get(&publisher)?.taken_by.as_deref()
     }
 
-    /// The queues that a message may reach through an exchange, which `publisher` sends to `queue`.
+    /// Returns the queues to which `exchange` may route a message that `publisher` addresses to `queue`.
     pub(crate) fn within_reach(&self, exchange: ExchangeId, queue: QueueId, publisher: ClientId) -> Vec<QueueId> {
         // Several bindings may lead to one queue, in any order.
         let bound: BTreeSet<QueueId> = match self.taken_by(publisher) {
@@ -203,7 +207,7 @@ impl Topology {
         if bound.is_empty() { vec![queue] } else { bound.into_iter().collect() }
     }
 
-    /// Whether a binding that takes messages of `publisher` was certainly there all the time from `from` to `to`.
+    /// Returns whether a binding that matches the messages of `publisher` definitely existed from `from` to `to`.
     fn is_bound(
         &self,
         (exchange, queue): (ExchangeId, QueueId),
@@ -220,9 +224,9 @@ impl Topology {
         }
     }
 
-    /// Whether the way of `attempt` into its queue was certainly there, all the time from `from` to `to`.
+    /// Returns whether the route from the publish to its queue definitely existed from `from` to `to`.
     pub(crate) fn has_way(&self, attempt: &Attempt, from: Position, to: Position) -> bool {
-        // What is kept for later follows the bindings of then.
+        // A delayed message is routed when its delay ends, so the binding must last until the end of the history.
         let to = if attempt.delay.is_some() { Position::MAX - 1 } else { to };
         let windows = match attempt.exchange {
             None if self.changes.is_empty() => return true,
@@ -232,13 +236,13 @@ impl Topology {
         windows.is_some_and(|windows| is_within(windows, from, to))
     }
 
-    /// Whether the queue was certainly there, all the time from `from` to `to`.
+    /// Returns whether the queue definitely existed from `from` to `to`.
     pub(crate) fn has_queue(&self, queue: QueueId, from: Position, to: Position) -> bool {
         self.queues.get(&queue).is_some_and(|windows| is_within(windows, from, to))
     }
 
-    /// Since when all bindings that would take `attempt` to its queue were certainly gone, if they stayed so from its
-    /// publish until `to`.
+    /// Returns the position since which no binding routed `attempt` to its queue. Returns `None` if such a binding may
+    /// have existed between the publish and `to`.
     pub(crate) fn unbound_since(&self, attempt: &Attempt, to: Position) -> Option<Position> {
         let (exchange, queue) = (attempt.exchange?, attempt.queue);
         let since = |number| around(self.unbound.get(&(exchange, queue, number))?, attempt.published, to);
@@ -247,14 +251,14 @@ impl Topology {
         each.collect::<Option<Vec<Position>>>()?.into_iter().max()
     }
 
-    /// The changes that may have taken effect at `at`.
+    /// Returns the changes that were sent but not yet answered at `at`, excluding refused changes.
     pub(crate) fn under_way(&self, at: Position) -> impl Iterator<Item = &Asked> {
         let sent = self.changes.iter().take_while(move |asked| asked.sent < at);
         sent.filter(move |asked| asked.answered > at && asked.outcome != ChangeOutcome::Refused)
     }
 
-    /// Whether what was published later to the same place, and confirmed at `later`, certainly went to all queues that
-    /// `attempt` may have gone to.
+    /// Returns whether a later publish with the same routing, confirmed at `later`, definitely reached every queue that
+    /// `attempt` may have reached.
     pub(crate) fn goes_as_far(&self, attempt: &Attempt, later: Position) -> bool {
         let Some(exchange) = attempt.exchange else { return true };
         let publisher = attempt.id.publisher;
@@ -262,24 +266,24 @@ impl Topology {
         queues.all(|queue| self.is_bound((exchange, queue), publisher, (attempt.published, later)))
     }
 
-    /// When something that can take messages from the queue without anybody's seeing them was first sent.
+    /// Returns the position at which the first purge or delete of the queue was sent.
     pub(crate) fn first_removal(&self, queue: QueueId) -> Option<Position> {
         self.removals.get(&queue)?.all.iter().map(|removal| removal.sent).min()
     }
 }
 
-/// What became of a confirmed message that nobody has seen in its queue, as far as changes may explain it.
+/// The possible explanation for a confirmed message that was never delivered from its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// No change explains it.
+    /// No topology change or queue limit explains the missing message.
     Owed,
-    /// There may have been no way into the queue.
+    /// The message may have been unroutable, or dropped after dead-lettering.
     Dropped,
-    /// It may have gone with a purge or a delete, or by itself.
+    /// The message may have been purged, deleted with its queue, or dropped by a TTL or length limit.
     Taken,
 }
 
-/// What may have become of a message that was confirmed at `confirmed`, and was never seen in its queue.
+/// Classifies a message that was confirmed at `confirmed` but never delivered from its queue.
 pub(crate) fn fate(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> Fate {
     if !put_for_certain(ledger, attempt, confirmed) {
         return Fate::Dropped;
@@ -298,7 +302,7 @@ pub(crate) fn fate(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) 
     if taken { Fate::Taken } else { Fate::Owed }
 }
 
-/// Whether the message, which was confirmed at `confirmed`, was certainly put into its queue.
+/// Returns whether the message, confirmed at `confirmed`, was definitely enqueued.
 pub(crate) fn put_for_certain(ledger: &Ledger<'_>, attempt: &Attempt, confirmed: Position) -> bool {
     if attempt.mandatory && attempt.alone && attempt.delay.is_none() {
         return true;
@@ -306,8 +310,9 @@ pub(crate) fn put_for_certain(ledger: &Ledger<'_>, attempt: &Attempt, confirmed:
     ledger.topology.has_way(attempt, attempt.published, confirmed)
 }
 
-/// How many messages purges and deletes took from a queue, if its logs tell: what was settled without having been given
-/// to anybody, and what was left in each life of the queue but the one that lasts.
+/// Returns how many messages purges and deletes removed from a queue, or `None` if its logs are incomplete.
+///
+/// Counts the messages settled without an assignment, and the messages left in each deleted incarnation of the queue.
 fn taken(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
     let name = ledger.queue(queue);
     let mut lives = ledger.tape().queues.iter().filter(|(group, _)| ledger.group(**group) == name).peekable();
@@ -338,7 +343,8 @@ fn taken(ledger: &Ledger<'_>, queue: QueueId) -> Option<u64> {
     Some(taken)
 }
 
-/// More messages than purges and deletes can have taken, of those that nothing else explains: which are in `unseen`.
+/// Returns a witness if a queue has more messages in `undelivered` than its purges and deletes removed. `undelivered`
+/// lists the missing messages that have no other explanation.
 pub(crate) fn too_many(ledger: &Ledger<'_>, unseen: &[&Attempt]) -> Option<Witness> {
     let mut queues: BTreeMap<QueueId, Vec<&Attempt>> = BTreeMap::new();
     unseen.iter().for_each(|attempt| queues.entry(attempt.queue).or_default().push(attempt));
@@ -346,7 +352,7 @@ pub(crate) fn too_many(ledger: &Ledger<'_>, unseen: &[&Attempt]) -> Option<Witne
         let taken = taken(ledger, queue).filter(|taken| *taken < unseen.len() as u64)?;
         let first = unseen[0];
         let sentence = format!(
-            "{} confirmed messages of {} were never seen, the first of them {}, but purges and deletes took {taken}",
+            "{} confirmed messages of {} were never delivered (the first is {}), but purges and deletes removed only {taken}",
             unseen.len(),
             ledger.queue(queue),
             ledger.message(first.id)
@@ -357,9 +363,11 @@ pub(crate) fn too_many(ledger: &Ledger<'_>, unseen: &[&Attempt]) -> Option<Witne
 }
 
 impl Topology {
-    /// By when the life of the queue that a message was put into was certainly over: nothing that was asked for later
-    /// can have taken it. That is the answer to a delete that the message came before: it was confirmed before the
-    /// delete was sent, or nobody declared the queue anew in time for the message.
+    /// Returns the position by which the queue incarnation that held the message was definitely deleted, or
+    /// [`Position::MAX`]. Later requests cannot have removed the message.
+    ///
+    /// This is the reply to the first delete ordered after the message: either the message was confirmed before the
+    /// delete was sent, or the queue was not redeclared in time to receive it.
     fn end_of_life(&self, attempt: &Attempt, confirmed: Position) -> Position {
         let Some(removals) = self.removals.get(&attempt.queue) else { return Position::MAX };
         let ends = removals.all.iter().filter(|removal| removal.deletes && removal.answered != Position::MAX);
@@ -373,7 +381,7 @@ impl Topology {
         ends.filter(after).map(|removal| removal.answered).min().unwrap_or(Position::MAX)
     }
 
-    /// The delete that ended the queue which a message was put into, with its sending and its answer.
+    /// Returns the delete of the queue that held the message, with its request and reply positions.
     pub(crate) fn deleted_with(&self, attempt: &Attempt, confirmed: Position) -> Option<(&Asked, [Position; 2])> {
         let end = Some(self.end_of_life(attempt, confirmed)).filter(|end| *end != Position::MAX)?;
         let asked = self.changes.iter().find(|asked| asked.answered == end)?;
@@ -388,7 +396,7 @@ impl Topology {
 
 impl Reach {
     fn of(ledger: &Ledger<'_>, queue: QueueId, removals: &[Removal]) -> Self {
-        // A queue that holds anything is not empty, also if it was given to somebody.
+        // An `if-empty` delete removes no messages, because a queue with unacked messages is not empty either.
         let taking = removals.iter().filter(|removal| !removal.if_empty);
         let deletes = Deletes::of(removals);
         let in_use = |removal: &Removal| in_use(ledger, removal, queue, deletes.last_before(removal));
@@ -404,7 +412,7 @@ impl Reach {
     }
 }
 
-/// A queue's deletes in the order of their sending, each with the two latest answers up to it.
+/// A queue's deletes, sorted by request position. Each element also holds the two latest reply positions so far.
 struct Deletes(Vec<(Position, [Position; 2])>);
 
 impl Deletes {
@@ -423,7 +431,8 @@ impl Deletes {
         Self(deletes.into_iter().map(with_latest).collect())
     }
 
-    /// Up to when another delete than this one may have ended an earlier life of the queue.
+    /// Returns the latest position at which a delete other than `removal` may have deleted an earlier incarnation of
+    /// the queue.
     fn last_before(&self, removal: &Removal) -> Position {
         let before = self.0.partition_point(|(sent, _)| *sent < removal.answered);
         match before.checked_sub(1).map(|last| self.0[last].1) {
@@ -434,9 +443,10 @@ impl Deletes {
     }
 }
 
-/// Whether a consumer was attached to the queue all the time from the sending of the delete to its answer. One that the
-/// queue let go of, because its node was out of reach, was not; nor was one of an earlier life of the queue, which may
-/// have lasted until `ended`.
+/// Returns whether a consumer was attached to the queue from the delete's request to its reply.
+///
+/// A consumer does not count if the queue detached it because its node was unreachable. Nor does a consumer of an
+/// earlier incarnation of the queue, which may have existed until `ended`.
 fn in_use(ledger: &Ledger<'_>, removal: &Removal, queue: QueueId, ended: Position) -> bool {
     let consumers = ledger.subscriptions.iter().filter(|subscription| subscription.queue == queue);
     let mut stayed = consumers.filter(|subscription| {

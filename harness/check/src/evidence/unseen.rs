@@ -1,7 +1,7 @@
-//! Messages that a queue handed out and got back before a client had seen them.
+//! Finds messages that a queue assigned to a channel and got back before they were sent to the client.
 //!
-//! A channel whose consumers share a prefetch may have no room for what its queues hand out. That goes back as if
-//! nobody had had it, and others may have been given younger messages meanwhile.
+//! A channel declines an assignment if the prefetch that its consumers share is full. The message returns to the queue
+//! and does not count as delivered. Other consumers may have received newer messages in the meantime.
 
 use std::collections::BTreeMap;
 
@@ -12,18 +12,18 @@ use super::{
     pairing,
 };
 
-/// When a channel had no room for a message: node, and its number for the channel.
+/// A declined assignment: its position, the node, and the node's channel number.
 type Refusal = (Position, NodeId, u64);
 
-/// Who had no room for a message.
+/// Which channel declined a message because its shared prefetch was full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Decliner {
-    /// Only the channel that received it later.
+    /// Only the channel that later received the message declined it.
     Receiver,
     Another,
 }
 
-/// What clients received after it had gone back like this, by index into [`Ledger::sightings`].
+/// Returns the receipts of previously declined messages, keyed by index into [`Ledger::receipts`].
 pub(crate) fn declined(ledger: &Ledger<'_>) -> BTreeMap<usize, Decliner> {
     let mut declined: BTreeMap<(GroupId, u64), Vec<Refusal>> = BTreeMap::new();
     for (at, _, observation) in ledger.observations() {

@@ -1,4 +1,4 @@
-//! What a checker concludes, and how a witness is told.
+//! A checker's result, and the formatting of witness events as text.
 
 use std::fmt::Write as _;
 
@@ -18,34 +18,34 @@ use crate::{
     },
 };
 
-/// A witness is for reading: beyond this many events its middle is left out.
+/// Maximum number of events shown for a witness. The middle of a longer witness is omitted.
 const WITNESS_EVENTS_MAX: usize = 40;
 
-/// A checker's conclusion.
+/// The result of checking one invariant.
 pub(crate) struct Judgement {
     checked: u64,
     unit: &'static str,
     outcome: Outcome,
-    /// How many cases of a violation were found; 0 if the checker does not count them.
+    /// The number of violations found, or 0 if the checker does not count them.
     cases: u64,
 }
 
 enum Outcome {
-    /// With a remark, if there is something worth one.
+    /// The invariant holds, with an optional remark for the user.
     Holds(Option<String>),
     Violated(Witness),
     Undecided(String),
     NotRecoverable(String),
 }
 
-/// Why an invariant is violated: a sentence, and the events that it speaks of.
+/// Evidence of a violation: an explanation and the events that it refers to.
 pub(crate) struct Witness {
     pub(crate) sentence: String,
     pub(crate) events: Vec<Position>,
 }
 
 impl Judgement {
-    /// Vacuous if nothing was checked.
+    /// Creates a passing result. It is reported as vacuous if no cases were checked.
     pub(crate) fn holds(checked: u64, unit: &'static str) -> Self {
         Self { checked, unit, outcome: Outcome::Holds(None), cases: 0 }
     }
@@ -58,7 +58,7 @@ impl Judgement {
         Self { checked: checked.max(1), unit, outcome: Outcome::Violated(witness), cases: 0 }
     }
 
-    /// Violated if there is a witness, else [`Judgement::holds`].
+    /// Creates a violated result if there is a witness, and a passing result otherwise.
     pub(crate) fn unless(checked: u64, unit: &'static str, witness: Option<Witness>) -> Self {
         match witness {
             Some(witness) => Self::violated(checked, unit, witness),
@@ -74,7 +74,7 @@ impl Judgement {
         Self { checked, unit, outcome: Outcome::NotRecoverable(reason), cases: 0 }
     }
 
-    /// The same violation, of which so many cases were found.
+    /// Sets the number of violations found.
     pub(crate) fn cases(self, cases: usize) -> Self {
         Self { cases: cases as u64, ..self }
     }
@@ -91,7 +91,7 @@ impl Judgement {
         matches!(self.outcome, Outcome::Undecided(_))
     }
 
-    /// The same, but what seems to hold is not known to, for this reason.
+    /// Turns a passing result into an undecided one with the given reason. Other results are unchanged.
     pub(crate) fn doubted(self, why: String) -> Self {
         match self.outcome {
             Outcome::Holds(_) => Self::undecided(self.checked, self.unit, why),
@@ -99,7 +99,7 @@ impl Judgement {
         }
     }
 
-    /// The same, but what is violated could not be kept, for this reason; nor could what may be.
+    /// Turns a violated or undecided result into "not recoverable" with the given reason. Other results are unchanged.
     pub(crate) fn excused(self, why: &str) -> Self {
         match self.outcome {
             Outcome::Violated(Witness { sentence: what, .. }) | Outcome::Undecided(what) => {
@@ -136,9 +136,10 @@ impl Judgement {
     }
 }
 
-/// Names and sentences.
+/// Formatting of names and events for users.
 impl Ledger<'_> {
-    /// The witness' events in order, and the faults that overlap them and may have harmed whom it is about.
+    /// Formats the witness's events in order, adding the overlapping faults that may have affected the nodes and
+    /// clients involved.
     fn tell(&self, witness: &Witness) -> Vec<WitnessEvent> {
         let positions = &witness.events;
         let mut told = positions.clone();
@@ -161,12 +162,12 @@ impl Ledger<'_> {
         told.into_iter().map(|at| self.line(at)).collect()
     }
 
-    /// The event at `at` in words.
+    /// Formats the event at `at` for display.
     pub fn line(&self, at: Position) -> WitnessEvent {
         let event = &self.history.events[at];
         let (who, what) = match &event.kind {
             EventKind::ChannelOpened { client, channel, node, connection } => {
-                let kept = if *connection == Connection::Kept { ", on the connection that it had" } else { "" };
+                let kept = if *connection == Connection::Kept { ", on its existing connection" } else { "" };
                 (self.client_index(client.0), format!("opened channel {} through {node}{kept}", channel.0))
             }
             EventKind::ChannelLost { channel, reason } => {
@@ -180,22 +181,24 @@ impl Ledger<'_> {
                 let what = match outcome {
                     PublishOutcome::Confirmed => "received the confirm of",
                     PublishOutcome::Nacked => "received the nack of",
-                    PublishOutcome::Returned => "got back as unroutable:",
-                    PublishOutcome::Unknown => "will never know what became of",
+                    PublishOutcome::Returned => "received basic.return (unroutable) for",
+                    PublishOutcome::Unknown => "received no confirm or nack for",
                 };
                 (self.client_index(message.publisher.0), format!("{what} {}", self.message(*message)))
             }
-            EventKind::Blocked { channel } => {
-                (self.client(*channel), format!("was asked to hold back on channel {}", channel.0))
+            EventKind::Blocked { channel } => (self.client(*channel), format!("was blocked on channel {}", channel.0)),
+            EventKind::Unblocked { channel } => {
+                (self.client(*channel), format!("was unblocked on channel {}", channel.0))
             }
-            EventKind::Unblocked { channel } => (self.client(*channel), format!("was let on on channel {}", channel.0)),
             EventKind::Stray { channel, what } => {
                 let what = match what {
-                    Stray::Outcome { tag, outcome } => format!("heard of tag {tag} ({outcome:?})"),
-                    Stray::Return { message: Some(message) } => format!("got back {}", self.message(*message)),
-                    Stray::Return { message: None } => "got back an unreadable message".to_owned(),
+                    Stray::Outcome { tag, outcome } => format!("received an outcome for tag {tag} ({outcome:?})"),
+                    Stray::Return { message: Some(message) } => {
+                        format!("received basic.return for {}", self.message(*message))
+                    }
+                    Stray::Return { message: None } => "received basic.return for an unreadable message".to_owned(),
                 };
-                (self.client(*channel), format!("{what} on channel {}, which was not open there", channel.0))
+                (self.client(*channel), format!("{what} on channel {}, with no matching pending publish", channel.0))
             }
             EventKind::Subscribe { channel, queue, prefetch, no_ack } => {
                 let acks = if *no_ack { ", without acks" } else { "" };
@@ -208,11 +211,11 @@ impl Ledger<'_> {
             }
             EventKind::SettleCommitted { channel, tag } => (
                 self.client(*channel),
-                format!("heard that its settle of tag {tag} on channel {} is committed", channel.0),
+                format!("received tx.commit-ok for its settle of tag {tag} on channel {}", channel.0),
             ),
             EventKind::Unowed { message } => (
                 self.client_index(message.publisher.0),
-                format!("cannot count on its queue to keep {}", self.message(*message)),
+                format!("has no delivery guarantee for {}", self.message(*message)),
             ),
             EventKind::Temporary { client, step } => (self.client_index(client.0), step.to_string()),
             EventKind::SharedPrefetch { channel, prefetch } => {
@@ -231,24 +234,24 @@ impl Ledger<'_> {
             EventKind::GetReply { channel, queue, delivery } => {
                 let what = match delivery {
                     Some(delivery) => format!("got {}", self.delivery(delivery, *queue, *channel)),
-                    None => format!("received on channel {} that {} is empty", channel.0, self.queue(*queue)),
+                    None => format!("received get-empty on channel {}: {} is empty", channel.0, self.queue(*queue)),
                 };
                 (self.client(*channel), what)
             }
             EventKind::Settle { channel, tag, settle } => {
                 let (what, multiple) = match *settle {
                     Settle::Ack { multiple } => ("acked", multiple),
-                    Settle::Reject { requeue: true } => ("rejected to the queue", false),
-                    Settle::Reject { requeue: false } => ("rejected for good", false),
-                    Settle::Nack { requeue: true, multiple } => ("gave back to the queue", multiple),
-                    Settle::Nack { requeue: false, multiple } => ("refused for good", multiple),
+                    Settle::Reject { requeue: true } => ("rejected (requeue)", false),
+                    Settle::Reject { requeue: false } => ("rejected (no requeue)", false),
+                    Settle::Nack { requeue: true, multiple } => ("nacked (requeue)", multiple),
+                    Settle::Nack { requeue: false, multiple } => ("nacked (no requeue)", multiple),
                 };
                 let up_to = if multiple { " everything up to" } else { "" };
                 (self.client(*channel), format!("{what}{up_to} tag {tag} of channel {}", channel.0))
             }
             EventKind::Routed { message, exchange, mandatory } => {
                 let through = exchange.map(|exchange| format!(" through {}", self.exchange(exchange)));
-                let drop = if *mandatory { "" } else { ", to be dropped if no queue takes it" };
+                let drop = if *mandatory { "" } else { ", to be dropped if unroutable" };
                 let what = format!("routes {}{}{drop}", self.message(*message), through.unwrap_or_default());
                 (self.client_index(message.publisher.0), what)
             }
@@ -259,9 +262,9 @@ impl Ledger<'_> {
                 let asked = self.topology.changes.get(id.0 as usize);
                 let what = asked.map_or("a change".to_owned(), |asked| self.change(asked.change));
                 let what = match outcome {
-                    ChangeOutcome::Done => format!("was answered that it is done: {what}"),
+                    ChangeOutcome::Done => format!("received a success reply to: {what}"),
                     ChangeOutcome::Refused => format!("was refused: {what}"),
-                    ChangeOutcome::Unknown => format!("will never know whether it is done: {what}"),
+                    ChangeOutcome::Unknown => format!("received no reply to: {what}"),
                 };
                 (asked.map_or_else(|| "a client".to_owned(), |asked| self.client_index(asked.client.0)), what)
             }
@@ -269,42 +272,43 @@ impl Ledger<'_> {
                 (self.client(*channel), format!("consumes from {} on channel {}", self.queue(*queue), channel.0))
             }
             EventKind::ClosedInOrder { channel } => {
-                (self.client(*channel), format!("closed the connection of channel {} in order", channel.0))
+                (self.client(*channel), format!("closed the connection of channel {} cleanly", channel.0))
             }
             EventKind::Cancel { channel, queue } => {
                 let what = format!("cancelled its consumer of {} on channel {}", self.queue(*queue), channel.0);
                 (self.client(*channel), what)
             }
             EventKind::Unsubscribed { channel, queue } => {
-                let what = format!("consumes no more from {} on channel {}", self.queue(*queue), channel.0);
+                let what = format!("stopped consuming from {} on channel {}", self.queue(*queue), channel.0);
                 (self.client(*channel), what)
             }
             EventKind::FaultBegan { fault } => ("faults".to_owned(), format!("began: {}", self.fault(*fault))),
             EventKind::FaultEnded { fault } => ("faults".to_owned(), format!("ended: {}", self.fault(*fault))),
             EventKind::CameDead { channel, from, reason, count } => {
-                let times = if *count == 1 { String::new() } else { format!(", for the {count}th time") };
+                let times = if *count == 1 { String::new() } else { format!(", {count} times in total") };
                 let queue = self.queue(*from);
-                (self.client(*channel), format!("that was a dead letter of {queue}, because {}{times}", why(*reason)))
+                (
+                    self.client(*channel),
+                    format!("the message was dead-lettered from {queue}, because {}{times}", why(*reason)),
+                )
             }
             EventKind::VoterChanged { queue, node, votes } => {
                 let state = if *votes { "votes" } else { "no longer votes" };
-                ("operator".to_owned(), format!("had the answer that {node} {state} in {}", self.queue(*queue)))
+                ("operator".to_owned(), format!("received confirmation that {node} {state} in {}", self.queue(*queue)))
             }
             EventKind::FaultHits { fault, victim } => {
-                ("faults".to_owned(), format!("may harm {}: {}", self.victim(*victim), self.fault(*fault)))
+                ("faults".to_owned(), format!("may affect {}: {}", self.victim(*victim), self.fault(*fault)))
             }
             EventKind::NodeUp { node } => (node.to_string(), "started".to_owned()),
             EventKind::NodeDown { node, how } => (node.to_string(), down(*how).to_owned()),
-            EventKind::SyncedDataLost { node } => (node.to_string(), "lost what its disk had synced".to_owned()),
-            EventKind::Slowed { node } => {
-                (node.to_string(), "could not count time as it should from here on".to_owned())
-            }
-            EventKind::UpToSpeed { node } => (node.to_string(), "counted time again".to_owned()),
+            EventKind::SyncedDataLost { node } => (node.to_string(), "lost fsynced data".to_owned()),
+            EventKind::Slowed { node } => (node.to_string(), "was paused or slowed, so its timers run late".to_owned()),
+            EventKind::UpToSpeed { node } => (node.to_string(), "resumed normal speed".to_owned()),
             EventKind::AskedToStop { node, .. } => (node.to_string(), "was asked to stop".to_owned()),
             EventKind::Observed { node, observation } => (node.to_string(), self.observation(observation)),
             EventKind::LoadStopped => ("run".to_owned(), "the load stopped".to_owned()),
             EventKind::Healed => ("run".to_owned(), "all faults were healed".to_owned()),
-            EventKind::DrainBegan => ("run".to_owned(), "the final drain went round the nodes".to_owned()),
+            EventKind::DrainBegan => ("run".to_owned(), "the final drain started a pass over the nodes".to_owned()),
             EventKind::Ended => ("run".to_owned(), "the run ended".to_owned()),
             EventKind::DrainEnded { complete: true, .. } => {
                 ("run".to_owned(), "the final drain found every queue empty, through every node".to_owned())
@@ -318,7 +322,7 @@ impl Ledger<'_> {
 
     fn observation(&self, observation: &Observation) -> String {
         match observation {
-            Observation::Started { incarnation } => format!("runs, with session {incarnation}"),
+            Observation::Started { incarnation } => format!("is running as incarnation {incarnation}"),
             Observation::Recovered(state) => {
                 let RecoveredState { group, term, vote, last, .. } = &**state;
                 let mut text = format!("recovered {}: term {}", self.group(*group), term.0);
@@ -332,14 +336,14 @@ impl Ledger<'_> {
             Observation::GroupClosed { group } => format!("closed {}", self.group(*group)),
             Observation::QueueEnded { group } => format!("deleted {}", self.group(*group)),
             Observation::Members { group, index, voters, learners } => format!(
-                "counts by the members of {} from entry {} on: voters {}, learners {}",
+                "uses the membership of {} from entry {}: voters {}, learners {}",
                 self.group(*group),
                 index.0,
                 nodes(voters),
                 nodes(learners)
             ),
             Observation::ChangeBegan { group, index, .. } => {
-                format!("began a change of the members of {}, in entry {}", self.group(*group), index.0)
+                format!("began a membership change of {}, in entry {}", self.group(*group), index.0)
             }
             Observation::BecameLeader { group, term } => {
                 format!("became leader of {} in term {}", self.group(*group), term.0)
@@ -351,7 +355,7 @@ impl Ledger<'_> {
                 format!("appended entry {} of {} (term {}, {hash:016x})", index.0, self.group(*group), term.0)
             }
             Observation::Persisted { group, last } => {
-                format!("believes the log of {} durable up to {}", self.group(*group), last.0)
+                format!("reported the log of {} durable up to {}", self.group(*group), last.0)
             }
             Observation::VoteGranted { group, term, candidate } => {
                 format!("voted for {candidate} in term {} of {}", term.0, self.group(*group))
@@ -369,17 +373,17 @@ impl Ledger<'_> {
                 term.0
             ),
             Observation::SnapshotInstalled { group, index, state_hash, .. } => {
-                format!("took a snapshot of {} at {}, state {state_hash:016x}", self.group(*group), index.0)
+                format!("installed a snapshot of {} at {}, state {state_hash:016x}", self.group(*group), index.0)
             }
             Observation::Compacted { group, index, .. } => {
-                format!("dropped the log of {} up to {}", self.group(*group), index.0)
+                format!("compacted the log of {} up to {}", self.group(*group), index.0)
             }
             Observation::Whole { group, .. } => {
-                format!("has all that it may have acknowledged in {}", self.group(*group))
+                format!("has restored all entries that it may have acknowledged in {}", self.group(*group))
             }
             Observation::Settled { group, message } => format!("settled message {message} of {}", self.group(*group)),
             Observation::Assigned { group, message, owner, channel, count, .. } => format!(
-                "gave message {message} of {} to channel {channel} of {owner}, count {count}",
+                "assigned message {message} of {} to channel {channel} of {owner}, count {count}",
                 self.group(*group)
             ),
             Observation::Delivered { group, message, channel, count, tag } => format!(
@@ -387,7 +391,7 @@ impl Ledger<'_> {
                 self.group(*group)
             ),
             Observation::Enqueued { group, last } => {
-                format!("numbered messages of {} up to {last}", self.group(*group))
+                format!("enqueued messages of {} up to {last}", self.group(*group))
             }
             Observation::ConsumerAttached { group, owner, channel, consumer, prefetch } => {
                 let limit = prefetch.map_or("no limit".to_owned(), |prefetch| format!("prefetch {prefetch}"));
@@ -398,32 +402,37 @@ impl Ledger<'_> {
                 format!("detached consumer {consumer} of channel {channel} of {owner} from {}", self.group(*group))
             }
             Observation::Revoked { group, owner, channel } => {
-                format!("gave up {owner}: took back what its channel {channel} held of {}", self.group(*group))
+                format!(
+                    "declared {owner} lost and requeued the unacked messages of its channel {channel} in {}",
+                    self.group(*group)
+                )
             }
             Observation::EnteredTerm { group, term } => format!("entered term {} of {}", term.0, self.group(*group)),
             Observation::HardStatePersisted { group, term, commit } => {
-                format!("believes term {} and commit index {} of {} durable", term.0, commit.0, self.group(*group))
+                format!("reported term {} and commit index {} of {} durable", term.0, commit.0, self.group(*group))
             }
             Observation::Requeued { group, message } => {
-                format!("put message {message} back into {}", self.group(*group))
+                format!("requeued message {message} in {}", self.group(*group))
             }
             Observation::ConsumerLimited { group, owner, channel, consumer, prefetch } => {
                 let limit = prefetch.map_or("no limit".to_owned(), |prefetch| format!("prefetch {prefetch}"));
                 let queue = self.group(*group);
-                format!("changed what consumer {consumer} of channel {channel} of {owner} may hold of {queue}: {limit}")
+                format!("changed the limit of consumer {consumer} of channel {channel} of {owner} on {queue}: {limit}")
             }
             Observation::Unseen { group, message, owner, channel } => {
                 let queue = self.group(*group);
-                format!("learned that channel {channel} of {owner} has no room for message {message} of {queue}")
+                format!(
+                    "learned that channel {channel} of {owner} has no prefetch credit for message {message} of {queue}"
+                )
             }
             Observation::GivenUp { group, message, reason } => {
-                format!("gave message {message} of {} up because {}", self.group(*group), why(*reason))
+                format!("dropped or dead-lettered message {message} of {} because {}", self.group(*group), why(*reason))
             }
             Observation::Ranked { group, message, priority } => {
                 format!("put message {message} into {} with priority {priority}", self.group(*group))
             }
             Observation::ChannelOpened { channel, client } => format!("opened channel {channel} for {client}"),
-            Observation::Fatal { reason } => format!("cannot go on: {reason}"),
+            Observation::Fatal { reason } => format!("hit a fatal error: {reason}"),
         }
     }
 
@@ -433,7 +442,7 @@ impl Ledger<'_> {
         format!("{message} from {} on channel {}, tag {}, {flag}", self.queue(queue), channel.0, delivery.tag)
     }
 
-    /// A change as what a client asks to do.
+    /// Formats a topology change as a verb phrase, such as `purge orders`.
     pub(crate) fn change(&self, change: Change) -> String {
         match change {
             Change::DeclareQueue { queue } => format!("declare {}", self.queue(queue)),
@@ -463,12 +472,12 @@ impl Ledger<'_> {
         name.map_or_else(|| format!("exchange {}", exchange.0), |name| format!("exchange {name}"))
     }
 
-    /// `14.203 s`.
+    /// Formats the time of the event at `at`, such as `14.203 s`.
     pub fn clock(&self, at: Position) -> String {
         seconds(self.time(at).0)
     }
 
-    /// `pub-1/417`, or `pub-1/417 (attempt 2)`.
+    /// Formats a message id, such as `pub-1/417` or `pub-1/417 (attempt 2)`.
     pub fn message(&self, id: MessageId) -> String {
         let publisher = self.client_index(id.publisher.0);
         if id.attempt > 1 {
@@ -486,7 +495,7 @@ impl Ledger<'_> {
         self.groups.get(&group).cloned().unwrap_or_else(|| group.to_string())
     }
 
-    /// The client that has `channel`.
+    /// Returns the name of the client that owns `channel`.
     pub fn client(&self, channel: ChannelId) -> String {
         match self.channels.get(&channel) {
             Some(known) => self.client_index(known.client.0),
@@ -510,12 +519,12 @@ impl Ledger<'_> {
     }
 }
 
-/// `14.203 s`.
+/// Formats nanoseconds as seconds, such as `14.203 s`.
 pub fn seconds(nanos: u64) -> String {
     format!("{}.{:03} s", nanos / 1_000_000_000, nanos / 1_000_000 % 1_000)
 }
 
-/// How a node's process ended, as a verb.
+/// Describes how a node's process ended, as a verb phrase.
 pub fn down(how: NodeDown) -> &'static str {
     match how {
         NodeDown::Killed => "was killed",
@@ -525,7 +534,7 @@ pub fn down(how: NodeDown) -> &'static str {
     }
 }
 
-/// Where the event belongs in a witness' picture.
+/// Returns the category under which the event is drawn in a witness diagram.
 fn witness_kind(event: &EventKind) -> WitnessKind {
     match event {
         EventKind::FaultBegan { fault } => WitnessKind::FaultBegan(*fault),
@@ -551,7 +560,7 @@ fn witness_kind(event: &EventKind) -> WitnessKind {
     }
 }
 
-/// "n1, n3".
+/// Formats a list of nodes, such as `n1, n3`.
 pub(crate) fn nodes(nodes: &[NodeId]) -> String {
     if nodes.is_empty() {
         return "none".to_owned();

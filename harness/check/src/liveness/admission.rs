@@ -1,7 +1,7 @@
-//! Part of `liveness`: after the heal, every node that runs takes clients and answers them.
+//! Part of `liveness`: after the heal, every running node accepts clients and answers their requests.
 //!
-//! The final drain knocks at each node, again and again. One that runs and lets nobody open a channel, or that leaves a
-//! get without an answer, would otherwise only make the drain fail, and a failed drain decides nothing.
+//! The final drain connects to each node repeatedly. Without this check, a node that accepts no channel or never
+//! answers a `basic.get` would only make the drain fail, which leaves the verdict undecided.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,10 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// How many nodes the drain knocked at, and the first that let nobody in or did not answer. `running` since when; `due`
-/// is when everything must work, in virtual nanoseconds.
+/// Returns the number of nodes checked, and a witness for the first node that refused or did not answer the final
+/// drain.
+///
+/// `running` holds the position of each node's last start. `deadline` is the recovery deadline in virtual nanoseconds.
 pub(crate) fn admission(
     ledger: &Ledger<'_>,
     running: &BTreeMap<NodeId, Option<Position>>,
@@ -30,7 +32,7 @@ pub(crate) fn admission(
         let opened = |event: &EventKind| matches!(event, EventKind::ChannelOpened { node: of, .. } if *of == node);
         if !events[began..ended].iter().any(|event| opened(&event.kind)) {
             let sentence = format!(
-                "{node} ran, and let nobody open a channel from {} to {}, long after the faults were healed",
+                "{node} was running but accepted no channel from {} to {}, long after the faults were healed",
                 ledger.clock(began),
                 ledger.clock(ended)
             );

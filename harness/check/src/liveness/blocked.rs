@@ -1,8 +1,8 @@
-//! Publishers that were asked to hold back, and never let on: part of `liveness`.
+//! Part of `liveness`: blocked publishers are unblocked after the heal.
 //!
-//! A broker may block a connection for as long as it cannot take more (`connection.blocked`). Once the faults are
-//! healed it can, and must say so within the bound: a publisher that obeys would be silent for ever, with nothing
-//! outstanding that anybody could miss.
+//! A broker may send `connection.blocked` while it cannot accept more messages. After the heal it must send
+//! `connection.unblocked` within the bound. Otherwise a compliant publisher waits forever, and has no pending publish
+//! for another check to report.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// With nothing in any queue, a publisher waits no longer than this to be let on, in virtual nanoseconds.
+/// Maximum time that a publisher may stay blocked while all queues are empty, in virtual nanoseconds.
 const FOR_NOTHING_MAX: u64 = 5_000_000_000;
 
-/// How many times a connection was blocked, and the first that stayed so beyond `due` and for longer than `patience`;
-/// both in virtual nanoseconds.
+/// Returns the number of times a connection was blocked, and a witness for the first that stayed blocked both past
+/// `deadline` and for longer than `timeout`. Both are in virtual nanoseconds.
 pub(crate) fn never_let_on(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64, Option<Witness>) {
     let spells = spells(ledger);
     let checked = spells.len() as u64;
@@ -31,8 +31,8 @@ pub(crate) fn never_let_on(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64
         let by = ledger.channels.get(&channel).map(|channel| format!(" by {}", channel.node)).unwrap_or_default();
         Witness {
             sentence: format!(
-                "{} was asked{by} to hold back at {} and was not let on for {}, although the faults were healed and \
-                 a majority runs",
+                "{} was blocked{by} at {} and was not unblocked for {}, although the faults were healed and \
+                 a majority is running",
                 ledger.client(channel),
                 ledger.clock(since),
                 seconds(until.saturating_sub(ledger.time(since).0))
@@ -43,7 +43,8 @@ pub(crate) fn never_let_on(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64
     (checked, witness)
 }
 
-/// From when to when a channel's publisher was to hold back; `None`: to the end.
+/// A channel, the position at which it was blocked, and the position at which it was unblocked or closed (`None` if
+/// never).
 type Spell = (ChannelId, Position, Option<Position>);
 
 fn spells(ledger: &Ledger<'_>) -> Vec<Spell> {
@@ -64,13 +65,13 @@ fn spells(ledger: &Ledger<'_>) -> Vec<Spell> {
     spells
 }
 
-/// A publisher that has to hold back from `healed` on (virtual nanoseconds), although no queue has a message any more:
-/// the room of what was acked was not given back.
+/// Finds a publisher that stays blocked after `healed` (virtual nanoseconds) although all queues are empty. This means
+/// that the broker did not free the space of acked messages.
 pub(crate) fn held_back_for_nothing(ledger: &Ledger<'_>, healed: u64) -> Option<Witness> {
     let time = |at: Position| ledger.time(at).0;
     let held = |(_, _, until): &Spell| until.is_none_or(|until| time(until) > healed);
     let spells: Vec<Spell> = spells(ledger).into_iter().filter(held).collect();
-    // Of a broker whose insides nobody sees, no log tells what is in its queues.
+    // An external broker reports no queue logs, so its queue lengths are unknown.
     if spells.is_empty() || ledger.tape().queues.is_empty() {
         return None;
     }
@@ -82,8 +83,7 @@ pub(crate) fn held_back_for_nothing(ledger: &Ledger<'_>, healed: u64) -> Option<
             (to.saturating_sub(from) > FOR_NOTHING_MAX).then_some((from, to))
         })?;
         let sentence = format!(
-            "{} had to hold back for {} after the heal, although no queue had a message: the room of what was acked was \
-             not given back",
+            "{} was blocked for {} after the heal, although all queues were empty: the space of acked messages was not freed",
             ledger.client(channel),
             seconds(to - from)
         );
@@ -91,7 +91,7 @@ pub(crate) fn held_back_for_nothing(ledger: &Ledger<'_>, healed: u64) -> Option<
     })
 }
 
-/// When no queue had a message, in virtual nanoseconds.
+/// Returns the intervals in which all queues were empty, in virtual nanoseconds.
 fn empty(ledger: &Ledger<'_>) -> Vec<(u64, u64)> {
     let mut changes: Vec<(u64, i64)> = Vec::new();
     for tape in ledger.tape().queues.values() {

@@ -1,8 +1,8 @@
-//! Part of `liveness`: which nodes are gone at the end through nobody's fault but their own.
+//! Part of `liveness`: finds nodes that exited and are down at the end without a fault to explain it.
 //!
-//! A node that cannot go on says why and ends, whatever the cause: a failed sync, a log that bits rotted in, or a
-//! snapshot of its own that it cannot read. So that it said why excuses nothing. A fault may have taken what its disk
-//! had synced: then it may refuse to start for ever. Any other fault is over by the heal, which starts every node.
+//! A node reports a reason for every fatal error, such as a failed fsync, a corrupt log or an unreadable snapshot. A
+//! reported reason therefore does not excuse the exit. A node may permanently refuse to start only if a fault destroyed
+//! its fsynced data. All other faults end at the heal, which starts every node.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,20 @@ use warren_platform::{NodeId, Observation};
 
 use crate::evidence::ledger::{Ledger, Position};
 
-/// An error that a fault made just before the heal ends its node within this time, in nanoseconds.
+/// How long after the heal a node may still exit because of an error injected before the heal, in nanoseconds.
 const IN_HAND: u64 = 1_000_000_000;
 
-/// How a node ended by itself.
+/// An exit of a node that was not killed or stopped.
 pub(crate) struct Fall<'h> {
     pub(crate) at: Position,
-    /// As it told.
+    /// The fatal error that the node reported, if any.
     pub(crate) reason: Option<&'h str>,
 }
 
-/// Nodes that ended by themselves, do not run at the end, and have no fault to blame: none took what their disk had
-/// synced, and none can have failed them just before the heal. Whoever ended before it is started by it.
+/// Returns the nodes that exited on their own and are down at the end without a fault to explain it.
+///
+/// An exit is explained if the node lost fsynced data, or if it immediately follows the heal. An exit before the heal
+/// is no explanation, because the heal restarts the node.
 pub(crate) fn fallen<'h>(
     ledger: &Ledger<'h>,
     running: &BTreeMap<NodeId, Option<Position>>,

@@ -1,9 +1,8 @@
-//! Part of `liveness`: once the bound is over, a queue serves every consumer that lives and has credit left.
+//! Part of `liveness`: after the bound, a queue serves every connected consumer that has credit.
 //!
-//! A queue may drop a consumer without its client's knowing: the client's node was given up as lost. When the node is
-//! back, it attaches its consumers again, as soon as their clients hold less than their prefetch, and has the same time
-//! for it as for a new consumer. From outside, a
-//! consumer that is forgotten looks like one that finds nothing to do.
+//! When a queue declares a node lost, it detaches that node's consumers without notifying the clients. When the node
+//! returns, it must reattach each consumer as soon as the client holds fewer messages than its prefetch. The time limit
+//! is the same as for a new consumer. A client cannot distinguish a detached consumer from an empty queue.
 
 use std::collections::BTreeMap;
 
@@ -20,17 +19,17 @@ use crate::{
     queues::prefetch::take,
 };
 
-/// A consumer as its client sees it.
+/// The client's view of a consumer.
 struct Subscriber {
     since: Position,
-    /// `u64::MAX`: no limit.
+    /// The prefetch limit, or `u64::MAX` if unlimited.
     prefetch: u64,
-    /// Since when it has had credit left.
+    /// The position since which the consumer has had credit. `None` if its prefetch is full.
     free: Option<Position>,
 }
 
-/// How many consumers were looked for at `due` (virtual nanoseconds), and the first that its queue had forgotten. Those
-/// count that had been there, with credit, for `patience` by then.
+/// Checks that each consumer that has had credit for `timeout` is attached to its queue at `deadline` (both in virtual
+/// nanoseconds). Returns the number checked and the first violation.
 pub(crate) fn forgotten(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64, Option<Witness>) {
     let until = ledger.history.events.partition_point(|event| event.at.0 <= due);
     let pairs = pairing::pair(ledger);
@@ -43,7 +42,7 @@ pub(crate) fn forgotten(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64, O
             continue;
         }
         let name = ledger.queue(queue);
-        // Of a queue that was deleted and declared anew, the life that lasts.
+        // If the queue was deleted and redeclared, use its current incarnation.
         let mut lives = ledger.groups.iter().rev().filter(|(group, of)| **of == name && !ledger.is_deleted(**group));
         let Some((&group, _)) = lives.next() else { continue };
         let Some(served) = serves(ledger, group, paired, until) else { continue };
@@ -73,9 +72,10 @@ pub(crate) fn forgotten(ledger: &Ledger<'_>, due: u64, patience: u64) -> (u64, O
 
 fn subscribers(ledger: &Ledger<'_>, until: Position) -> BTreeMap<(ChannelId, QueueId), Subscriber> {
     let mut subscribers: BTreeMap<(ChannelId, QueueId), Subscriber> = BTreeMap::new();
-    // Unsettled deliveries: tag to queue. What was got needs no credit, but is never too much to count.
+    // The queue of each unsettled delivery, by tag. Messages from `basic.get` use no credit, but counting them only
+    // makes the check more lenient.
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, QueueId>> = BTreeMap::new();
-    // Limits for all consumers of a channel together.
+    // The prefetch limit shared by all consumers of each channel.
     let mut shared: BTreeMap<ChannelId, u64> = BTreeMap::new();
     for (at, event) in ledger.history.events[..until].iter().enumerate() {
         let touched = match event.kind {
@@ -114,8 +114,8 @@ fn subscribers(ledger: &Ledger<'_>, until: Position) -> BTreeMap<(ChannelId, Que
     subscribers
 }
 
-/// Whether the queue serves a consumer of the channel; else since when it does not, if it ever did. `None` where the
-/// log does not tell.
+/// Returns `Ok` if the queue serves a consumer of the channel at `until`. Otherwise returns `Err` with the position at
+/// which it stopped serving, if it ever started. Returns `None` if the log is incomplete.
 fn serves(
     ledger: &Ledger<'_>,
     group: GroupId,
@@ -125,7 +125,7 @@ fn serves(
     let tape = ledger.tape().queues.get(&group).filter(|tape| tape.whole && tape.broken.is_none())?;
     let of = |owner: NodeId, channel: u64| (owner, channel) == (paired.node, paired.number);
     let mut served = Err(None);
-    // The node's numbers for its channels begin anew with each of its lives.
+    // Skip events from before the channel opened, because a node reuses channel numbers after a restart.
     for fact in tape.facts.iter().skip_while(|fact| fact.at < paired.opened).take_while(|fact| fact.at < until) {
         match *fact.what {
             Observation::ConsumerAttached { owner, channel, .. } if of(owner, channel) => served = Ok(()),

@@ -1,10 +1,10 @@
-//! Part of `liveness`, from inside: what belongs to a process that is gone is given back, whether it returns or not.
+//! Part of `liveness`: a queue requeues the messages and detaches the consumers of a node that is down, whether or not
+//! the node restarts.
 //!
-//! Judged during the faults too, where it can be: a node is down, and for a whole bound another one leads the queue
-//! and has something committed afterwards. By then nothing may be assigned to the node that is down, and no consumer
-//! of its clients be served. How long a node must be silent before it is given up is the broker's choice; the bound is
-//! never taken for less than [`GIVE_UP_MIN`]. The leader counts that time itself: what passes while its process is held
-//! or its clock is slow does not count, and afterwards it begins anew.
+//! This check uses broker-internal events and also applies during faults. It triggers when a node is down, and another
+//! node leads the queue for a full bound and then commits an entry. The broker chooses its failure detection timeout,
+//! so the bound is at least [`NODE_LOST_BOUND_MIN_NS`]. The leader measures that timeout itself, so the bound restarts
+//! after its process was paused or its clock was slow.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,20 +17,21 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// Twice the silence after which Warren gives a node up, in nanoseconds.
+/// Twice the timeout after which Warren declares a silent node lost, in nanoseconds.
 const GIVE_UP_MIN: u64 = 10_000_000_000;
 
-/// A moment by which a queue must have let go of a node.
+/// The point by which a queue must have released the messages and consumers of a node that is down.
 struct Due {
     group: GroupId,
-    /// The node that is down, since when.
+    /// The node that is down. `since` is the position of its exit.
     gone: NodeId,
     since: Position,
-    /// The leader's commit that shows that it could.
+    /// The position of a commit by the leader, which proves that the queue was able to make progress.
     at: Position,
 }
 
-/// How many queues had to let go of a node that is down, and the first that did not.
+/// Checks that queues release the messages and consumers of nodes that are down. Returns the number of cases checked
+/// and the first violation.
 pub(crate) fn held_by_the_gone(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let dues = dues(ledger, bound.max(GIVE_UP_MIN));
     let witness = dues.iter().filter(|due| !ledger.among_gaps(due.at)).find_map(|due| {
@@ -69,7 +70,7 @@ fn dues(ledger: &Ledger<'_>, bound: u64) -> Vec<Due> {
                 leaders.values_mut().filter(|(leader, _)| leader == node).for_each(|(_, led)| *led = at);
             }
             EventKind::Observed { node, observation: Observation::BecameLeader { group, term } } => {
-                // A node that was held may find out late that it had won an earlier term.
+                // A paused node may learn late that it won the election for an earlier term.
                 let latest = terms.entry(*group).or_default();
                 if *term >= *latest || !leaders.contains_key(group) {
                     *latest = *term;
@@ -85,7 +86,7 @@ fn dues(ledger: &Ledger<'_>, bound: u64) -> Vec<Due> {
                 let Some((_, led)) = leaders.get(group).filter(|(leader, _)| leader == node) else { continue };
                 for (&gone, &since) in &down {
                     let due = ledger.time(since.max(*led)).0.saturating_add(bound);
-                    // Once for each time that a node is down.
+                    // Record only one deadline per group and node outage.
                     if ledger.time(at).0 >= due && settled.insert((*group, gone), since) != Some(since) {
                         dues.push(Due { group: *group, gone, since, at });
                     }
@@ -97,7 +98,7 @@ fn dues(ledger: &Ledger<'_>, bound: u64) -> Vec<Due> {
     dues
 }
 
-/// Something that the node still has when it is due.
+/// Returns a description and the position of a message or consumer that still belongs to the down node at the deadline.
 fn kept(tape: &QueueTape<'_>, due: &Due) -> Option<(String, Position)> {
     let mut held: BTreeMap<u64, (NodeId, Position)> = BTreeMap::new();
     let mut consumers: BTreeMap<(NodeId, u64, u64), Position> = BTreeMap::new();

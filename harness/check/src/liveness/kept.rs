@@ -1,6 +1,7 @@
-//! Part of `liveness`: a client that neither acks a message nor gives it back keeps it only for a while
-//! (`consumer_timeout`). Then the broker closes its channel, and the message goes to another. A message that its queue
-//! has taken back already is kept from nobody.
+//! Part of `liveness`: the broker enforces `consumer_timeout`.
+//!
+//! If a client does not settle a message in time, the broker closes its channel and requeues the message. Messages that
+//! the queue has already revoked are exempt.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +17,19 @@ use crate::{
     queues::settles::{ends, words},
 };
 
-/// Whether a broker, Warren or RabbitMQ, closed a channel with this answer because its client kept a message for too
-/// long.
+/// Returns whether `reply` is the text with which Warren or RabbitMQ closes a channel on a consumer timeout.
 pub fn is_consumer_timeout(answer: &str) -> bool {
     answer.contains("delivery acknowledgement on channel")
 }
 
-/// Until a channel's end has arrived, in nanoseconds.
+/// The time allowed for `channel.close` to reach the client, in nanoseconds.
 const ARRIVAL_MAX: u64 = 5_000_000_000;
 
-/// The longest from one look of the broker's at its channels to the next, in nanoseconds.
+/// The longest interval between the broker's checks for consumer timeouts, in nanoseconds.
 const LOOK_MAX: u64 = 60_000_000_000;
 
-/// From when until when clients had each message, in nanoseconds; to the end, if they never settled it.
+/// The deliveries of each channel as (position, receipt time, settle time). Times are in nanoseconds. The settle time
+/// is `u64::MAX` if the client never settled.
 pub(crate) struct Kept(BTreeMap<ChannelId, Vec<(Position, u64, u64)>>);
 
 impl Kept {
@@ -47,8 +48,10 @@ impl Kept {
         Self(kept)
     }
 
-    /// Whether the broker had a reason for ending the channel at `now` with that answer. It counts from when it sends a
-    /// message, which may take its time to arrive. A client that loses one channel gives up its others with it.
+    /// Returns whether a consumer timeout justifies closing the channel at `now` with `reply`.
+    ///
+    /// Half the timeout is enough, because the broker's timer starts before the message reaches the client. A client
+    /// that loses one channel drops its other channels too, so their deliveries also count.
     pub(crate) fn explains(&self, ledger: &Ledger<'_>, answer: &str, channel: ChannelId, now: u64) -> bool {
         let client = ledger.channels.get(&channel).map(|channel| channel.client);
         let lost_together = ledger.channels.iter().filter(|(_, other)| {
@@ -59,13 +62,13 @@ impl Kept {
     }
 }
 
-/// Whether anybody may have kept a message for too long, as far as time goes.
+/// Returns whether the run lasted longer than the consumer timeout.
 pub(crate) fn may_be_kept(ledger: &Ledger<'_>) -> bool {
     ledger.end().0 > timeout(ledger)
 }
 
-/// How many messages were given to clients that must ack them, and the first that one kept although its broker should
-/// have closed the channel.
+/// Returns the number of deliveries that required an ack, and a witness for the first that stayed unsettled past the
+/// consumer timeout on an open channel.
 pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     if !may_be_kept(ledger) || ledger.tape().queues.is_empty() {
         return (0, None);
@@ -75,7 +78,7 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let (mut checked, stalls, taken_back) = (0, stalls(ledger), taken_back(ledger));
     for (channel, kept) in Kept::of(ledger).0 {
         let Some(known) = ledger.channels.get(&channel) else { continue };
-        // The broker may begin to count anew once it is left alone.
+        // The broker may restart its timer when the last fault on this client or node ends.
         let counts_from = |since, until| ledger.calm().left_alone_since(known.client, known.node, since, until);
         let end = known.lost.map_or(ledger.end().0, |lost| ledger.time(lost).0);
         for (at, since, until) in kept {
@@ -88,7 +91,7 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             };
             if counts_from(since, until).is_some_and(is_overdue) {
                 let sentence = format!(
-                    "{} kept a message from {} on for {}, and its channel {} lived on, although the broker grants {}",
+                    "{} received a message at {} and left it unacked for {}, but its channel {} stayed open despite a consumer timeout of {}",
                     ledger.client(channel),
                     ledger.clock(at),
                     seconds(until - since),
@@ -102,7 +105,8 @@ pub(crate) fn kept_for_ever(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// When queues took messages back because they gave up the holder's node, in nanoseconds; by their receipts.
+/// Returns the time, in nanoseconds, at which each delivery was revoked because its node was declared lost. The key is
+/// the position of the receipt.
 fn taken_back(ledger: &Ledger<'_>) -> BTreeMap<Position, u64> {
     let (pairs, ends) = (pairing::pair(ledger), ends(ledger));
     let taken = ledger.sightings.iter().filter_map(|sighting| {
@@ -113,8 +117,8 @@ fn taken_back(ledger: &Ledger<'_>) -> BTreeMap<Position, u64> {
     taken.collect()
 }
 
-/// From when until when each channel waited for a queue to attach or detach a consumer while some fault was under way,
-/// in nanoseconds. A channel does one thing at a time, so the broker does not look at its messages meanwhile.
+/// Returns the intervals, in nanoseconds, in which each channel waited for a consume or cancel during a fault. A
+/// channel handles one request at a time, so the broker does not check its consumer timeout in these intervals.
 fn stalls(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
     let mut unanswered: BTreeMap<ChannelId, (u64, u32)> = BTreeMap::new();
     let mut stalls: BTreeMap<ChannelId, Vec<(u64, u64)>> = BTreeMap::new();
@@ -144,7 +148,7 @@ fn stalls(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<(u64, u64)>> {
     stalls
 }
 
-/// In nanoseconds.
+/// Returns the run's consumer timeout in nanoseconds, or `u64::MAX` if it is disabled.
 fn timeout(ledger: &Ledger<'_>) -> u64 {
     match ledger.history.consumer_timeout_ms {
         None => nanos(CONSUMER_TIMEOUT),

@@ -1,7 +1,8 @@
-//! Part of `liveness`, owed during the faults too: a group whose voters include a majority that is well has a leader.
+//! Part of `liveness`: a group with a healthy majority of voters has a leader, even during faults.
 //!
-//! Without one a node may not even let clients in, and then nobody publishes what a standstill would show. A change of
-//! voters right before nodes fail does not count: whoever is left may not have heard that it was committed.
+//! Without a leader a node may refuse connections, so there would be no publish for the stalled-queue check to report.
+//! A group is exempt if its voters changed just before nodes failed, because the remaining nodes may not know that the
+//! change was committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,15 +16,15 @@ use crate::evidence::{
 };
 
 struct Group {
-    /// The newest, with the index that they count from.
+    /// The latest voters, with the log index at which they take effect.
     voters: (u64, Vec<NodeId>),
-    /// When they were heard of.
+    /// The position at which the latest voters were first reported.
     told: Position,
-    /// Whether those who are left may count by others.
+    /// Whether the remaining nodes may still use an older set of voters.
     unsure: bool,
-    /// With its term.
+    /// The current leader and its term.
     leader: Option<(NodeId, Term)>,
-    /// When it was first heard of, or lost its last leader.
+    /// The position at which the group first appeared or last lost its leader.
     since: Position,
 }
 
@@ -32,11 +33,12 @@ struct Watch<'a, 'h> {
     bound: u64,
     up: BTreeSet<NodeId>,
     health: Health,
-    /// The last change of who is well.
+    /// The position of the last change in node health.
     changed: Position,
 }
 
-/// How many leaders were needed, and the first group that had none for longer than `bound` (virtual nanoseconds).
+/// Returns the number of elections that were needed, and a witness for the first group that had no leader for longer
+/// than `bound` (virtual nanoseconds).
 pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let mut watch = Watch { ledger, bound, up: BTreeSet::new(), health: Health::default(), changed: 0 };
     let mut groups: BTreeMap<GroupId, Group> = BTreeMap::new();
@@ -49,7 +51,7 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
             EventKind::NodeUp { .. } | EventKind::NodeDown { .. } | EventKind::Ended => true,
             _ => false,
         };
-        // Before the event is taken in: what ends the wait does not excuse it.
+        // Check before applying the event, so that an event that ends the wait cannot hide a missed deadline.
         if changes && let Some(witness) = groups.iter().find_map(|(id, group)| watch.waits(*id, group, at)) {
             return (checked, Some(witness));
         }
@@ -83,7 +85,7 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
                 }
                 Observation::BecameLeader { group: id, term } => {
                     let Some(group) = groups.get_mut(id) else { continue };
-                    // A node that was held may find out late that it had won an earlier term.
+                    // A paused node may learn late that it won the election for an earlier term.
                     if group.leader.is_some_and(|(_, later)| later > *term) {
                         continue;
                     }
@@ -103,7 +105,7 @@ pub(super) fn leaderless(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
 }
 
 impl Watch<'_, '_> {
-    /// Whether the group has waited for a leader for too long by now.
+    /// Returns a witness if, at `at`, the group has had a healthy majority but no leader for longer than the bound.
     fn waits(&self, id: GroupId, group: &Group, at: Position) -> Option<Witness> {
         let since = group.since.max(self.changed);
         let late = self.ledger.time(at).0 > self.ledger.time(since).0.saturating_add(self.bound);
@@ -115,7 +117,7 @@ impl Watch<'_, '_> {
         let well: Vec<NodeId> = voters.iter().copied().filter(is_well).collect();
         (well.len() * 2 > voters.len()).then(|| Witness {
             sentence: format!(
-                "{} had no leader for {} from {} on, although {} of its voters ({}) were well and no fault had begun or \
+                "{} had no leader for {} from {} on, although {} of its voters ({}) were healthy and no fault had begun or \
                  ended",
                 self.ledger.group(id),
                 seconds(self.bound),

@@ -1,8 +1,9 @@
-//! A node that is asked to stop and does not: part of `liveness`, owed while faults last too.
+//! Part of `liveness`: a node that is asked to stop exits in time. This also applies before the heal.
 //!
-//! Others take over what it leads, and its clients go elsewhere. That takes a moment, or ten seconds if one of them is
-//! gone without a word. Whatever takes longer holds up restarts and upgrades, while the node takes nobody else. Only
-//! time counts in which nothing else was wrong: no other fault, no other node down, none that cannot count time.
+//! During a graceful shutdown, the node transfers leadership and its clients reconnect elsewhere. That is normally
+//! quick, but takes ten seconds if a peer or client is unresponsive. A longer shutdown delays restarts and upgrades
+//! while the node accepts no connections. Time counts only while no other fault is active and no node is down or
+//! slowed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,17 +15,17 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// Virtual nanoseconds.
+/// Maximum duration of a graceful shutdown, in virtual nanoseconds.
 const FAREWELL_MAX: u64 = 13_000_000_000;
 
 struct Stopping {
     fault: u32,
     asked: Position,
-    /// How long it has had without any other trouble.
+    /// The time since the stop request during which no other fault was active, in virtual nanoseconds.
     quiet: u64,
 }
 
-/// The first node that was still there long after it had been asked to stop. Also how many were asked.
+/// Returns the number of stop requests, and a witness for the first node that did not exit in time.
 pub(crate) fn lingering(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let mut stopping: BTreeMap<NodeId, Stopping> = BTreeMap::new();
     let mut faults: BTreeSet<u32> = BTreeSet::new();
@@ -39,7 +40,7 @@ pub(crate) fn lingering(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             }
             if stopping.quiet > FAREWELL_MAX {
                 let sentence = format!(
-                    "{node} was asked to stop at {}, and was still there {} later",
+                    "{node} was asked to stop at {}, and was still running {} later",
                     ledger.clock(stopping.asked),
                     seconds(event.at.0.saturating_sub(ledger.time(stopping.asked).0))
                 );

@@ -1,9 +1,9 @@
-//! Part of `liveness`: a connection that nothing disturbs lives on, and what is published on it has an outcome in time.
+//! Part of `liveness`: without a fault, a connection stays open and its publishes get an outcome in time.
 //!
-//! A client that leaves says so. Any other loss must have a cause: a fault that named the client or its node, or the
-//! node's own end, not long before. Where the client itself gave up waiting for an answer, a fault anywhere explains
-//! it, for the queue may have had no leader; so it does where the node says that there was none. Who keeps a message
-//! for too long loses its channel rightly, and so does a client of a node that has no room to catch up.
+//! A client records when it disconnects voluntarily. Any other disconnect needs a recent cause: a fault that targeted
+//! the client or its node, or an exit of that node. If the client timed out or the node reported that there was no
+//! leader, a fault anywhere is enough, because it may have left the queue leaderless. A consumer timeout is also a
+//! valid cause, as is a node that has no space to catch up.
 
 use std::{
     cell::OnceCell,
@@ -21,13 +21,15 @@ use crate::{
     liveness::kept::{Kept, may_be_kept},
 };
 
-/// How long a cause may take to show, in nanoseconds: two heartbeats of silence, and what the streams resend first.
+/// Maximum delay between a fault and the disconnect that it causes, in nanoseconds. Covers two missed heartbeats plus
+/// TCP retransmissions.
 const LATE_MAX: u64 = 15_000_000_000;
 
-/// A client that gives up sooner proves nothing, in nanoseconds: the loss of one packet may take as long to repair.
+/// Client timeouts shorter than this are ignored, because recovering from one lost packet can take as long. In
+/// nanoseconds.
 const PATIENCE_MIN: u64 = 5_000_000_000;
 
-/// How clients say that they have left by themselves, or that the harness ended them.
+/// The close reasons that a client records when it disconnects voluntarily or the harness stops it.
 const OWN_WILL: [&str; 13] = [
     "load stopped",
     "done consuming",
@@ -44,38 +46,40 @@ const OWN_WILL: [&str; 13] = [
     "not found empty yet",
 ];
 
-/// Clients that left, and had the broker's answer to that (`close-ok`), unless something was wrong meanwhile.
+/// The close reasons that mean that the client closed the channel and, unless a fault interfered, received `close-ok`.
 const GOODBYES: [&str; 5] = ["load stopped", "done consuming", "done polling", "closed by its client", "found empty"];
 
-/// How clients begin to say that they waited in vain.
+/// Prefixes of the close reasons that a client records after a timeout.
 const IN_VAIN: [&str; 2] = ["no outcome within", "no answer"];
 
-/// What Warren says of a queue to whoever leaves before it is known that his last acks count.
+/// Part of Warren's error text when a client closes while its last acks cannot be committed because the queue has no
+/// leader.
 const WITHOUT_LEADER: &str = "no leader within reach";
 
-/// What Warren says to the clients of a replica that is behind and cannot catch up yet.
+/// Part of Warren's error text for clients of a replica that is lagging and has no space to catch up.
 const BEHIND: &str = "no room to catch up";
 
-/// What Warren says to a get without acks whose answer is in entries that its node got a snapshot for.
+/// Part of Warren's error text when the result of a no-ack `basic.get` is unknown because the node installed a snapshot
+/// in place of that log entry.
 const ANSWER_MISSED: &str = "may have answered with a message";
 
-/// No fault explains this answer to a simulated client, which settles each of its tags once.
+/// An error text that no fault can justify in a simulation, because simulated clients settle each delivery tag once.
 const UNKNOWN_TAG: &str = "unknown delivery tag";
 
-/// How a broker refuses a publish in a transaction, where there is no `basic.nack`.
+/// The error text with which a broker rejects a publish in a transaction, where `basic.nack` is not available.
 const COMMIT_REFUSED: &str = "partial tx completion";
 
-/// Whether the client closed the channel in peace, by the reason that it gave.
+/// Returns whether `reason` means that the client closed the channel cleanly.
 pub(crate) fn is_goodbye(reason: &str) -> bool {
     GOODBYES.contains(&reason)
 }
 
-/// How many channels were lost, and the first that nothing explains.
+/// Returns the number of closed or lost channels, and a witness for the first that has no valid cause.
 pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let waiting = waiting(ledger);
     let mut checked = 0;
     let kept = OnceCell::new();
-    // Whoever was asked to hold back has to wait. That it is not for ever is looked after elsewhere.
+    // A blocked publisher is expected to time out. The `blocked` module checks that it is eventually unblocked.
     let mut blocked = BTreeSet::new();
     let mut unblocked: BTreeMap<ChannelId, u64> = BTreeMap::new();
     for (at, event) in ledger.outside_events() {
@@ -100,7 +104,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         if ledger.topology.explains(reason, channel.client, at) {
             continue;
         }
-        // Whether a node catches up, only the end shows.
+        // Only the complete history shows whether the node later catches up.
         let excused = match reason.contains(BEHIND) {
             true => ledger.goes_on || catches_up(&ledger.history.events[at..], channel.node),
             false => ledger.among_gaps(at),
@@ -122,7 +126,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
             continue;
         }
         let asked = waiting.get(id).copied().filter(|_| in_vain).unwrap_or(now).min(now);
-        // The time for which it was held back is no time in which the broker owed an answer.
+        // The time for which the connection was blocked does not count towards the timeout.
         if in_vain && now - asked.max(unblocked.get(id).copied().unwrap_or(0)) < PATIENCE_MIN {
             continue;
         }
@@ -131,7 +135,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         if reason.contains(UNKNOWN_TAG) && !ledger.groups.is_empty() {
             let (client, when) = (ledger.client(*id), ledger.clock(at));
             let sentence = format!(
-                "{client} lost channel {} to {} at {when} ({reason}), although it had settled only what it held",
+                "{client} lost channel {} to {} at {when} ({reason}), although it had settled only valid delivery tags",
                 id.0, channel.node
             );
             return (checked, Some(Witness { sentence, events: vec![at] }));
@@ -142,12 +146,12 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         };
         if !explained {
             let sentence = format!(
-                "{} lost channel {} to {} at {} ({reason}), although no fault had touched {} in the {} before",
+                "{} lost channel {} to {} at {} ({reason}), although no fault had affected {} in the {} before",
                 ledger.client(*id),
                 id.0,
                 channel.node,
                 ledger.clock(at),
-                if by_anybody { "anybody" } else { "either" },
+                if by_anybody { "any node or client" } else { "either" },
                 seconds(now - from)
             );
             return (checked, Some(Witness { sentence, events: vec![at] }));
@@ -156,7 +160,7 @@ pub(crate) fn parted(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// Whether the node takes a snapshot in place of its state among `events`: then it was behind.
+/// Returns whether the node installs a snapshot in `events`, which shows that it was lagging.
 fn catches_up(events: &[Event], node: NodeId) -> bool {
     events.iter().any(|event| {
         let EventKind::Observed { node: of, observation } = &event.kind else { return false };
@@ -164,7 +168,7 @@ fn catches_up(events: &[Event], node: NodeId) -> bool {
     })
 }
 
-/// Since when each channel's oldest publish waits that never had an answer, in virtual nanoseconds.
+/// Returns the send time of each channel's oldest unanswered publish, in virtual nanoseconds.
 fn waiting(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, u64> {
     let mut waiting = BTreeMap::new();
     for attempt in &ledger.attempts {

@@ -1,9 +1,8 @@
-//! A leader whose disk does not answer: part of `liveness`, and the one part that is owed while faults last.
+//! Part of `liveness`: a leader whose disk is stalled must step down, even while the fault lasts.
 //!
-//! Such a leader looks alive to its followers, and as long as it leads, nobody who could do better is elected. So it
-//! must step down. What counts is what it tells itself: an entry that it appended and has not found durable after the
-//! bound, while it went on telling things all the time and still leads. A process that is held, or whose clock is slow,
-//! owes nothing meanwhile, and then has all its time before it. The only voter of a group has nobody to step down for.
+//! Such a leader looks alive to its followers, so they elect no replacement. The check uses the leader's events. It
+//! fails if an appended entry is not durable within the bound, while the node keeps reporting events and remains
+//! leader. The bound restarts after the process was paused or its clock was slow. The only voter of a group is exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,26 +14,27 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// A node that tells nothing for this part of the bound may be held.
+/// A node that reports no event for the liveness bound divided by this value is assumed to be paused.
 const SILENCE_PART: u64 = 10;
 
-/// A group that a node leads.
+/// The fsync progress of a group on the node that leads it.
 struct Leading {
     since: Position,
     alone: bool,
-    /// The oldest entry that is not durable, by its index and when it was appended.
+    /// The oldest entry that is not yet durable: its index and the position at which it was appended.
     waiting: Option<(u64, Position)>,
     last: u64,
 }
 
-/// The first leader that led on for `bound` nanoseconds without its disk. Also how many entries' syncs were watched.
+/// Returns the number of fsyncs checked, and a witness for the first node that stayed leader while its disk was stalled
+/// for `bound` nanoseconds.
 pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let mut led: BTreeMap<(NodeId, GroupId), Leading> = BTreeMap::new();
     let mut voters: BTreeMap<(NodeId, GroupId), usize> = BTreeMap::new();
     let mut heard: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut slowed: BTreeSet<NodeId> = BTreeSet::new();
     let mut checked = 0;
-    // No entry has waited since before this time.
+    // A lower bound on the append time of all entries that are waiting for fsync.
     let mut oldest = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
         let (node, observation) = match &event.kind {
@@ -56,7 +56,7 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
         };
         let now = event.at.0;
         if now.saturating_sub(heard.insert(node, now).unwrap_or(now)) > bound / SILENCE_PART {
-            // Whatever it waits for, it may have been held.
+            // The node may have been paused, so restart its fsync timers.
             begin_anew(&mut led, node);
         }
         match *observation {
@@ -84,7 +84,7 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
                     && leading.waiting.is_some_and(|(index, _)| index <= last.0)
                 {
                     checked += 1;
-                    // What came after it has waited since then at the longest.
+                    // Start the timer for the remaining entries at this fsync.
                     leading.waiting = (leading.last > last.0).then_some((last.0 + 1, at));
                 }
             }
@@ -98,7 +98,7 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
             let waited = now.saturating_sub(ledger.time(appended).0);
             if waited > bound {
                 let sentence = format!(
-                    "{of} led {} on although its disk did not answer: entry {index}, appended at {}, was not durable \
+                    "{of} remained leader of {} although its disk was stalled: entry {index}, appended at {}, was not durable \
                      {} later",
                     ledger.group(group),
                     ledger.clock(appended),
@@ -113,7 +113,7 @@ pub(crate) fn stalled_leader(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Wi
     (checked, None)
 }
 
-/// A node's patience with its disk begins anew.
+/// Restarts the fsync timers of all groups that `node` leads.
 fn begin_anew(led: &mut BTreeMap<(NodeId, GroupId), Leading>, node: NodeId) {
     led.iter_mut().filter(|((of, _), _)| *of == node).for_each(|(_, leading)| leading.waiting = None);
 }

@@ -1,10 +1,11 @@
-//! Part of `liveness`, owed during the faults too: a queue whose voters include a majority that is well goes on.
+//! Part of `liveness`: a queue with a healthy majority of voters keeps committing, even during faults.
 //!
-//! Well is who runs, has what its disk had synced, and is named by no fault under way. The voters are those that
-//! counted when things were last changed from outside: an operator may change them, and that must not bring the queue
-//! to a stop, whoever else is away. What shows that it goes on is a commit; what shows that it should, a publish
-//! through a node that is well. Every fault that begins or ends gives the queue its time anew, and so does a change of
-//! the voters right behind it: a leader may count on a node for a moment that has just gone.
+//! A node is healthy if it is running, has its fsynced data, and is not the target of an active fault. A publish
+//! through a healthy node must be followed by a commit within the bound.
+//!
+//! The check uses the voters as of the last change in node health, because an operator's later membership change must
+//! not stall the queue. The bound restarts whenever a fault begins or ends. It also restarts on a membership change
+//! immediately after that, because the leader may not have detected the failure yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,16 +17,17 @@ use crate::evidence::{
     verdict::{Witness, nodes, seconds},
 };
 
-/// How long a leader may take a node for well that is not, in nanoseconds.
+/// How long a leader may take to detect that a node has failed, in nanoseconds.
 pub(super) const UNNOTICED: u64 = 1_500_000_000;
 
-/// What is known of the nodes at one point of the history.
+/// The health of all nodes at one point in the history.
 #[derive(Default)]
 pub(super) struct Health {
     down: BTreeSet<NodeId>,
-    /// Lost what its disk had synced, and is not whole again.
+    /// `(node, None)` means that the node lost fsynced data. `(node, Some(group))` means that it has since restored
+    /// that group.
     lacking: BTreeSet<(NodeId, Option<GroupId>)>,
-    /// Whom each fault under way may harm.
+    /// The nodes and clients that each active fault targets.
     faults: BTreeMap<u32, BTreeSet<Victim>>,
 }
 
@@ -39,12 +41,12 @@ impl Health {
         self.faults.values().any(|victims| victims.contains(&victim))
     }
 
-    /// Whether `event` changes who is well, from outside.
+    /// Applies `event` and returns whether it may have changed the health of a node or client.
     pub(super) fn take(&mut self, event: &EventKind) -> bool {
         match *event {
             EventKind::FaultBegan { fault } => drop(self.faults.insert(fault, BTreeSet::new())),
             EventKind::FaultHits { fault, victim } => drop(self.faults.entry(fault).or_default().insert(victim)),
-            // One that harms nobody is an operator's step.
+            // A fault without targets is an operator action and does not change health.
             EventKind::FaultEnded { fault } => return self.faults.remove(&fault).is_some_and(|hit| !hit.is_empty()),
             EventKind::NodeDown { node, .. } => drop(self.down.insert(node)),
             EventKind::NodeUp { node } => drop(self.down.remove(&node)),
@@ -61,29 +63,31 @@ impl Health {
     }
 }
 
-/// One queue since things were last changed from outside.
+/// The state of one queue since the last change in node health.
 #[derive(Default)]
 struct Queue {
-    /// The newest, with the index that they count from.
+    /// The latest voters, with the log index at which they take effect.
     voters: (u64, Vec<NodeId>),
-    /// Those that are to keep it going: all voters of that time, and which of them are well.
+    /// The voters at the first publish since the last health change, and the healthy subset of them.
     trusted: Option<(Vec<NodeId>, Vec<NodeId>)>,
     /// The first publish since the last commit.
     waiting: Option<Position>,
 }
 
-/// How many commits were awaited, and the first queue that stood still for longer than `bound` (virtual nanoseconds).
+/// Returns the number of expected commits, and a witness for the first queue that stalled for longer than `bound`
+/// (virtual nanoseconds).
 pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let answered = answered_by_exchanges(ledger, bound);
     let mut health = Health::default();
     let mut queues: BTreeMap<GroupId, Queue> = BTreeMap::new();
     let (mut changed, mut checked) = (0, 0);
-    // Those whose node has run since they were opened: a client may go on publishing to a process that is gone.
+    // Channels whose node has stayed up since they were opened. A client may keep publishing to a process that has
+    // exited.
     let mut connected: BTreeMap<ChannelId, NodeId> = BTreeMap::new();
-    // No queue can have stood still for long enough before.
+    // The earliest time at which any queue can exceed the bound.
     let mut look_at = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
-        // Before the event is taken in: what ends a standstill does not excuse it.
+        // Check before applying the event, so that an event that ends a stall cannot hide a missed deadline.
         if event.at.0 > look_at {
             let waiting = queues.values().filter_map(|queue| queue.waiting).min();
             look_at = waiting.map_or(event.at.0, |since| ledger.time(since).0).saturating_add(bound);
@@ -133,7 +137,8 @@ pub(crate) fn standstill(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witnes
     (checked, None)
 }
 
-/// Publishes to an exchange that were confirmed or returned in time: their queue may not have been bound.
+/// Returns the publishes to an exchange that were confirmed or returned within `bound`. They need no commit, because
+/// the queue may not have been bound.
 fn answered_by_exchanges(ledger: &Ledger<'_>, bound: u64) -> BTreeSet<Position> {
     let in_time = |attempt: &&Attempt| match attempt.outcome {
         Some((PublishOutcome::Confirmed | PublishOutcome::Returned, at)) => {
@@ -151,7 +156,8 @@ fn answered_by_exchanges(ledger: &Ledger<'_>, bound: u64) -> BTreeSet<Position> 
 }
 
 impl Queue {
-    /// Since which publish it has stood still for longer than `bound` at `now`, and that in words.
+    /// If the queue has been stalled for longer than `bound` at `now`, returns the position of the waiting publish and
+    /// an explanation.
     fn stands(
         &self,
         ledger: &Ledger<'_>,
@@ -163,7 +169,7 @@ impl Queue {
         let since = self.waiting.filter(|since| now > ledger.time(*since).0.saturating_add(bound))?;
         let (voters, well) = self.trusted.as_ref().filter(|(voters, well)| well.len() * 2 > voters.len())?;
         let sentence = format!(
-            "{} committed nothing for {} after {} had published to it at {}, although {} of its voters ({}) were well \
+            "{} committed nothing for {} after {} had published to it at {}, although {} of its voters ({}) were healthy \
              and no fault had begun or ended since {}",
             ledger.group(group),
             seconds(bound),

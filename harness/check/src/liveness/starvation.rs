@@ -1,9 +1,10 @@
-//! Half of `liveness`, from inside: what is ready goes to whoever has credit, in turn, and nothing stays with an owner
-//! that is gone.
+//! Part of `liveness`: ready messages are assigned round-robin to consumers with credit. Also checks
+//! `consumer-priority`.
 //!
-//! A queue serves within the entry that makes it possible, so the first half is a matter of the log, not of time:
-//! after each entry, no message is ready while a consumer may take one. And consumers with credit take turns: nobody is
-//! served twice while another of the same priority waits. `consumer-priority` is judged here too.
+//! A queue assigns a message in the same log entry that makes the assignment possible, so the check needs no time
+//! bound. After each entry, no message may be ready while a consumer has credit. No consumer may be served twice while
+//! another of the same priority waits with credit. The final state is used to find messages still assigned to closed
+//! channels.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,10 +17,10 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-/// A consumer, by its node, its channel and its number.
+/// Identifies a consumer by node, channel number and consumer number.
 pub(crate) type Key = (NodeId, u64, u64);
 
-/// A message's owner: node, channel, consumer if it was not a get.
+/// The owner of an assigned message. `consumer` is `None` for a `basic.get`.
 #[derive(Clone, Copy)]
 pub(crate) struct Holder {
     pub(crate) node: NodeId,
@@ -29,18 +30,18 @@ pub(crate) struct Holder {
 }
 
 struct Consumer {
-    /// `None`: not known.
+    /// The consumer's priority, or `None` if it is unknown.
     priority: Option<i32>,
     prefetch: Option<u32>,
     held: u32,
     attached: Position,
-    /// Since which turn it has had credit and has not been served, if it has credit.
+    /// The turn since which the consumer has been waiting with credit. `None` if it has no credit.
     waits: Option<u64>,
-    /// When it was last served.
+    /// The turn in which the consumer was last assigned a message.
     served: Option<u64>,
 }
 
-/// A consumer that was served twice while another, with credit all the time, was not.
+/// A round-robin violation: one consumer was served twice while another waited with credit.
 struct Unfair {
     favoured: Key,
     passed_over: Key,
@@ -48,28 +49,28 @@ struct Unfair {
     at: Position,
 }
 
-/// A queue's messages and consumers, as the facts tell.
+/// A model of a queue's messages and consumers, rebuilt from its applied log.
 #[derive(Default)]
 struct Mirror {
     last: u64,
     ready: BTreeSet<u64>,
     held: BTreeMap<u64, Holder>,
     consumers: BTreeMap<Key, Consumer>,
-    /// Those with credit, by priority and the turn since which they wait.
+    /// The consumers with credit, sorted by priority and then by the turn since which they have waited.
     hungry: BTreeSet<(Option<i32>, u64, Key)>,
-    /// Counts what consumers were given.
+    /// The number of assignments to consumers so far. Serves as a logical clock.
     turn: u64,
     unfair: Option<Unfair>,
 }
 
-/// What the mirrors of all queues show.
+/// The result of replaying the logs of all queues.
 pub(crate) struct Mirrored {
-    /// Entries after which it was looked whether anyone starves.
+    /// The number of log entries that were checked for starvation.
     pub(crate) checked: u64,
     pub(crate) starved: Option<Witness>,
-    /// What is held at the end.
+    /// The messages that are still assigned at the end, with their owners.
     pub(crate) held: BTreeMap<(GroupId, u64), Holder>,
-    /// Who consumes at the end, since when.
+    /// The consumers that are still attached at the end, with the positions at which they were attached.
     pub(crate) attached: BTreeMap<(GroupId, Key), Position>,
 }
 
@@ -78,11 +79,12 @@ pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
     let mut mirrored = Mirrored { checked: 0, starved: None, held: BTreeMap::new(), attached: BTreeMap::new() };
     for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole) {
         let mut mirror = Mirror::default();
-        // Where one consumer is served at a time, the others wait for that one's end.
+        // Round-robin does not apply to a queue with a single active consumer.
         let in_turn = !ledger.rules_of(group).single_active;
         for fact in &tape.facts {
             mirror.take(ledger, fact, &priorities);
-            // Whoever is the active one has credit if all have.
+            // The model does not know which consumer is active, so check a single-active queue only when all its
+            // consumers have credit.
             if let Observation::Applied { .. } = fact.what
                 && !ledger.among_gaps(fact.at)
                 && (in_turn || mirror.hungry.len() == mirror.consumers.len())
@@ -95,7 +97,8 @@ pub(crate) fn mirror(ledger: &Ledger<'_>) -> Mirrored {
                 }
             }
         }
-        // Of a queue that was deleted before its first entry was known, only the metadata tells.
+        // A queue that was deleted before its first entry was applied has no `QueueEnded` effect. Only the metadata
+        // shows the delete.
         if ledger.is_deleted(group) {
             continue;
         }
@@ -188,7 +191,7 @@ impl Mirror {
                 self.release(message);
                 self.ready.remove(&message);
             }
-            // What a deleted queue held went with it.
+            // Deleting a queue removes its messages and consumers.
             Observation::QueueEnded { .. } => *self = Self { last: self.last, ..Self::default() },
             _ => {}
         }
@@ -200,7 +203,7 @@ impl Mirror {
         }
     }
 
-    /// It is the consumer's turn: it waits anew from here on.
+    /// Records an assignment to a consumer, resets its wait, and checks the round-robin order.
     fn serve(&mut self, key: Key, message: u64, at: Position) {
         self.turn += 1;
         let Some(consumer) = self.consumers.get_mut(&key) else { return };
@@ -239,7 +242,7 @@ impl Mirror {
         let waiting = self.consumers.get(passed_over).map(|consumer| consumer.attached);
         let name = |(node, channel, _): &Key| format!("a consumer on channel {channel} of {node}");
         let sentence = format!(
-            "{} gave message {message} at {} to {}, its second while {} had credit and was given none",
+            "{} gave message {message} at {} to {}, serving it twice while {} had credit and was given none",
             ledger.group(group),
             ledger.clock(*at),
             name(favoured),
@@ -255,7 +258,7 @@ impl Mirror {
         let limit = consumer.prefetch.map_or("no limit".to_owned(), |prefetch| format!("a prefetch of {prefetch}"));
         let sentence = format!(
             "message {message} of {} was ready at {}, and a consumer on channel {channel} of {node} held {} with \
-             {limit}, yet it was not given it",
+             {limit}, but the message was not assigned",
             ledger.group(group),
             ledger.clock(at),
             consumer.held

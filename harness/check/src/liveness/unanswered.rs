@@ -2,7 +2,7 @@
 //!
 //! The bound counts from the end of the last fault, not from the end of the load, and does not run while a node is down
 //! or the connection is blocked. This applies to live runs. In a simulation, the nodes' own events show a stalled queue
-//! (see [`super::standstill`]).
+//! (see [`super::stalled_queue`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// The first publish that was not answered in time. `bound` is in nanoseconds.
+/// Finds the first publish that was not answered in time. `bound` is in nanoseconds.
 pub(super) fn unanswered(ledger: &Ledger<'_>, bound: u64) -> Option<Witness> {
     if !ledger.groups.is_empty() {
         return None;

@@ -1,8 +1,9 @@
-//! Dead letters move on: part of `liveness`.
+//! Part of `liveness`: dead letters are forwarded in time.
 //!
-//! The final drain wakes every queue, so that they arrive in the end says little. While nothing is wrong, a queue that
-//! has dead letters must get rid of one within the bound. Not asked for where they may have to wait: for an exchange's
-//! route, for a queue that refuses or is deleted, or for room, which shows by publishers that are held back.
+//! The final drain wakes every queue, so arrival by the end of the run proves little. While no fault is active, a queue
+//! with pending dead letters must forward one within the bound. The check is skipped if the messages may have to wait:
+//! they are routed through an exchange, the target queue rejects publishes or is deleted, or blocked publishers show
+//! that the broker was out of space.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use crate::evidence::{
     verdict::{Witness, seconds},
 };
 
-/// How many dead letters there were, and the first that stayed for longer than `patience` (virtual nanoseconds).
+/// Returns the number of dead letters, and a witness for the first that was not forwarded within `timeout` (virtual
+/// nanoseconds).
 pub(crate) fn unburied(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness>) {
     let mut checked = 0;
     let judged = ledger
@@ -42,15 +44,14 @@ fn stuck(
     checked: &mut u64,
 ) -> Option<Witness> {
     let mut waiting: BTreeMap<u64, Position> = BTreeMap::new();
-    // When the first of them came, or the last one before them went.
+    // The start of the current wait: when the first dead letter became pending, or when the previous one was forwarded.
     let mut since = 0;
     let overdue = |waiting: &BTreeMap<u64, Position>, since: u64, now: u64| {
         let (message, &given_up) = waiting.first_key_value()?;
         let due = ledger.calm().due(since, patience);
         (now > due).then(|| Witness {
             sentence: format!(
-                "{} gave up message {message} at {}, and had not passed it on at {}, although nothing had been wrong \
-                 for {}",
+                "{} dead-lettered message {message} at {}, and had not forwarded it at {}, although no fault had been active for {}",
                 ledger.group(group),
                 ledger.clock(given_up),
                 seconds(due),

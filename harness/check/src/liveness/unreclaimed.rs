@@ -1,8 +1,9 @@
-//! The room of what is acked comes back: part of `liveness`, owed once the final drain has emptied every queue.
+//! Part of `liveness`: the disk space of acked messages is reclaimed. Checked after the final drain has emptied every
+//! queue.
 //!
-//! A node keeps a few files of its log and of its pages to write over, and the entries since each queue's last
-//! snapshot. All of that has a limit, however long the run was. Only what was settled at the very end may be there on
-//! top.
+//! A node keeps a few log segments and page files for reuse, and the entries since each queue's last snapshot. This
+//! space is bounded regardless of the length of the run. Only messages settled just before the end may use additional
+//! space.
 
 use std::collections::BTreeMap;
 
@@ -14,25 +15,30 @@ use crate::evidence::{
     verdict::Witness,
 };
 
-/// Bytes of a simulated node's log that has nothing to hold: its least number of files, spare ones, and half as much.
+/// Maximum size of a simulated node's empty log, in bytes: the minimum number of segments plus the spare segments, with
+/// a 50% margin.
 const EMPTY_LOG_MAX: u64 = 12 << 20;
-/// What counts of one queue's messages at most: so many bytes, and so many of the largest ones. A file of the log is as
-/// large as the batch that fills it, and with a slow disk that is all that publishers may have under way.
+/// The log space allowed per queue is this many bytes plus [`QUEUE_BODIES_MAX`] messages of the largest size. A segment
+/// grows to fit the batch that fills it, and on a slow disk one batch can contain all in-flight publishes.
 const QUEUE_BYTES_MAX: u64 = 128 << 20;
 const QUEUE_BODIES_MAX: u64 = 64;
-/// Files of pages that may be there without a message: spare ones, the one being written, and one on its way out.
+/// The number of page files allowed on a node with no messages: the spare files, one being written, and one being
+/// deleted.
 const PAGE_FILES_MAX: u64 = 6;
-/// And for each queue: its last snapshot may name two files' worth, in files that hold three quarters of others.
+/// Additional page files allowed per queue. Its last snapshot may reference two files' worth of pages, spread over
+/// files of which they fill only a quarter.
 const PAGE_FILES_OF_A_QUEUE: u64 = 8;
-/// What a message takes in the log besides its body.
+/// The log overhead per message, in addition to its body.
 const ENVELOPE_BYTES: u64 = 256;
-/// A page may be a single message, and begins at a sector.
+/// Pages are aligned to sectors of this size. A page may hold just one message, so each message can need this much
+/// padding.
 const SECTOR_BYTES: u64 = 4096;
-/// Half of what is on disk may be dead, and what lives may be there twice while it moves.
+/// The allowed ratio of disk usage to live data. Half of the data on disk may be garbage, and live data exists twice
+/// during compaction.
 const COPIES: u64 = 3;
 
-/// The first node whose disk holds too much at the end. Also how many were looked at. What was settled within `bound`
-/// virtual nanoseconds before the end may still be there.
+/// Returns the number of nodes checked, and a witness for the first that uses too much disk space at the end. Messages
+/// settled in the last `bound` virtual nanoseconds may still use space.
 pub(crate) fn unreclaimed(ledger: &Ledger<'_>, bound: u64) -> (u64, Option<Witness>) {
     let history = ledger.history;
     let (Some(body_max), Drain::Complete(drained)) = (history.body_max, &ledger.drain) else { return (0, None) };

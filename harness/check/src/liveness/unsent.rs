@@ -1,15 +1,16 @@
-//! Part of `liveness`: what a queue gives to a consumer reaches its client.
+//! Part of `liveness`: a message that a queue assigns to a consumer reaches the client.
 //!
-//! A queue chooses the consumer, that consumer's node sends the message, and the client receives it: in this order, and
-//! each in the order of the queue's log. So a message that a later one has overtaken on the way is stuck there, at any
-//! time. The last one must have been sent within the bound.
+//! The queue picks a consumer, the consumer's node sends the message, and the client receives it. Each step follows log
+//! order, so a message that a later one has overtaken is stuck. The last message must be sent within the bound.
 //!
-//! Left out: what its channel had no room for; what the queue took back when it gave the node up; what was given to a
-//! consumer that was there before the channel, or right after the node had come back, for both may be of a channel of
-//! its life before, with the same number; and channels whose node got a snapshot in place of the log: it then learns
-//! what its consumers hold in another order. A channel with a prefetch over all its consumers gives back what it has
-//! no room for, which its queue may never hear of; an older message may be sent meanwhile. And a queue that is deleted
-//! before the bound takes with it what it had given to a node that was behind.
+//! These cases are exempt:
+//! - messages that the channel declined, or that the queue revoked when it declared the node lost;
+//! - assignments to a consumer that is older than the channel, or made just after a restart. Both may belong to a
+//!   channel with the same number in the node's previous incarnation;
+//! - the order on a node that installed a snapshot, because it then learns of its assignments in a different order;
+//! - overtaking by an older message on a channel with a shared prefetch, because the queue may never learn that the
+//!   channel declined a message;
+//! - assignments to a lagging node from a queue that is deleted before the bound.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,10 +28,10 @@ use crate::{
     queues::settles::{End, ends},
 };
 
-/// How long a node may take to apply again what its log holds, in virtual nanoseconds.
+/// How long a restarted node may take to replay its log, in virtual nanoseconds.
 const REPLAY_MAX: u64 = 5_000_000_000;
 
-/// What a queue gave to a consumer.
+/// An assignment of a message to a consumer.
 struct Gift {
     at: Position,
     consumer: u64,
@@ -39,8 +40,8 @@ struct Gift {
     given: Given,
 }
 
-/// How many messages were given to consumers whose channels are known, and the first that did not reach its client.
-/// `patience` is how long it may take, in virtual nanoseconds.
+/// Returns the number of assignments to consumers on known channels, and a witness for the first that did not reach its
+/// client. `timeout` is in virtual nanoseconds.
 pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness>) {
     let (gifts, ends, comebacks) = (gifts(ledger), ends(ledger), comebacks(ledger));
     let snapshots: BTreeMap<(NodeId, GroupId), Position> = ledger
@@ -81,7 +82,7 @@ pub(crate) fn unsent(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness
     (checked, None)
 }
 
-/// What each channel of a node was given, in order of time.
+/// Returns the assignments for each node and channel number, in time order.
 fn gifts(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, u64), Vec<Gift>> {
     let mut gifts: BTreeMap<(NodeId, u64), Vec<Gift>> = BTreeMap::new();
     for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole && tape.broken.is_none()) {
@@ -96,7 +97,7 @@ fn gifts(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, u64), Vec<Gift>> {
                     let given = Given { group, message, count };
                     gifts.entry((owner, channel)).or_default().push(Gift { at: fact.at, consumer, attached, given });
                 }
-                // The node has said that its client had no room for it.
+                // The channel declined the message because its shared prefetch was full, so no delivery is expected.
                 Observation::Unseen { message, owner, channel, .. } => {
                     let gifts = gifts.entry((owner, channel)).or_default();
                     let is_it = |gift: &Gift| (gift.given.group, gift.given.message) == (group, message);
@@ -110,8 +111,8 @@ fn gifts(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, u64), Vec<Gift>> {
     gifts
 }
 
-/// When the channel was gone: its client lost it, or its node's process ended. The node's next life has other channels
-/// of the same numbers.
+/// Returns the position at which the client lost the channel or the node exited, whichever is first. A restarted node
+/// reuses channel numbers.
 fn end_of(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) -> Position {
     let lost = ledger.channels.get(&channel).and_then(|channel| channel.lost);
     let crash = ledger.crashes.iter().find(|crash| crash.node == paired.node && crash.at > paired.opened);
@@ -129,7 +130,7 @@ fn never_sent(
     ordered: impl Fn(&Gift, &Gift) -> bool,
 ) -> Option<Witness> {
     let sent: BTreeSet<Given> = paired.sent.values().copied().collect();
-    // Consumers that were sent something later.
+    // For each consumer, the next later assignment that was sent.
     let mut served: BTreeMap<(GroupId, u64), &Gift> = BTreeMap::new();
     for gift in gifts.iter().rev().filter(|gift| gift.attached >= paired.opened) {
         let (given, key) = (gift.given, (gift.given.group, gift.consumer));
@@ -164,14 +165,14 @@ fn never_sent(
             ended.is_some_and(|fact| ledger.time(fact.at).0 <= due)
         };
         if until.0 > due && held && !deleted() {
-            let sentence = format!("{}, and the channel lived on for more than {}", name(), seconds(patience));
+            let sentence = format!("{}, and the channel stayed open for more than {}", name(), seconds(patience));
             return Some(Witness { sentence, events: vec![gift.at] });
         }
     }
     None
 }
 
-/// When each node was started again after it had gone down, in virtual nanoseconds.
+/// The restart times of each node, in virtual nanoseconds.
 type Comebacks = BTreeMap<NodeId, Vec<u64>>;
 
 fn comebacks(ledger: &Ledger<'_>) -> Comebacks {
@@ -187,7 +188,8 @@ fn comebacks(ledger: &Ledger<'_>) -> Comebacks {
     comebacks
 }
 
-/// A stream keeps its order: what was sent before something that arrived has arrived.
+/// Finds a delivery that was sent but never received, although a later delivery on the channel was. TCP preserves
+/// order, so this must not happen.
 fn never_arrived(
     ledger: &Ledger<'_>,
     channel: ChannelId,

@@ -1,7 +1,7 @@
-//! `change-applied`: what was unbound, purged or deleted is gone, and a delete keeps to its condition.
+//! `change-applied`: unbinds, purges and deletes take effect, and deletes respect `if-empty` and `if-unused`.
 //!
-//! `no-confirmed-loss` asks what a change may explain. This is the other side, what it must bring about. Intervals are
-//! those of `topology`: a change counts from its answer on, until the sending of whatever may undo it.
+//! `no-confirmed-loss` considers the messages that a change may remove. This invariant checks the messages that it must
+//! remove. As in `topology`, a change is in effect from its reply until a request that may undo it is sent.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub(crate) fn change_applied(ledger: &Ledger<'_>) -> Judgement {
             continue;
         };
         checked += 1;
-        // What somebody had been given before was not there to be purged.
+        // A purge removes only ready messages, so a previously assigned message may survive it.
         let waited = sighting.fresh() && !ledger.declined().contains_key(&index);
         let by = |deletes| outlived(ledger, attempt, sighting, emptyings.get(&(attempt.queue, deletes))?);
         let witness = unbound(ledger, attempt, sighting).or_else(|| by(true));
@@ -43,7 +43,8 @@ pub(crate) fn change_applied(ledger: &Ledger<'_>) -> Judgement {
     Judgement::unless(checked, UNIT, witness)
 }
 
-/// A message that came to its queue although no binding led there at any time at which it can have been routed.
+/// Returns a witness if the message reached its queue although no binding existed at any time when it could have been
+/// routed.
 fn unbound(ledger: &Ledger<'_>, attempt: &Attempt, sighting: &Sighting) -> Option<Witness> {
     let routed_by = match attempt.outcome {
         Some((PublishOutcome::Confirmed, at)) if attempt.delay.is_none() => at.min(sighting.received),
@@ -62,7 +63,7 @@ fn unbound(ledger: &Ledger<'_>, attempt: &Attempt, sighting: &Sighting) -> Optio
     Some(Witness { sentence, events: vec![since, attempt.published, sighting.received] })
 }
 
-/// The purges (`false`) and deletes (`true`) of each queue that were done, in the order of their sending.
+/// Returns the successful purges (key `false`) and deletes (key `true`) of each queue, in request order.
 fn emptyings<'l>(ledger: &'l Ledger<'_>) -> BTreeMap<(QueueId, bool), Vec<&'l Asked>> {
     let mut emptyings: BTreeMap<_, Vec<&Asked>> = BTreeMap::new();
     for asked in ledger.topology.changes.iter().filter(|asked| asked.outcome == ChangeOutcome::Done) {
@@ -75,13 +76,13 @@ fn emptyings<'l>(ledger: &'l Ledger<'_>) -> BTreeMap<(QueueId, bool), Vec<&'l As
     emptyings
 }
 
-/// A message that was in its queue before one of `emptyings`, and was handed out afterwards.
+/// Returns a witness if the message was enqueued before one of `clears` (purges or deletes) and dispatched after it.
 fn outlived(ledger: &Ledger<'_>, attempt: &Attempt, sighting: &Sighting, emptyings: &[&Asked]) -> Option<Witness> {
     let confirmed = attempt.confirmed().filter(|_| attempt.delay.is_none())?;
     let next = emptyings.get(emptyings.partition_point(|asked| asked.sent < confirmed))?;
     (next.answered < sighting.dispatched_after).then(|| Witness {
         sentence: format!(
-            "{} was confirmed at {}; {} asked at {} to {}, and that was done; yet it was handed out later, and {} \
+            "{} was confirmed at {}; {} asked at {} to {}, which succeeded; but the message was dispatched later, and {} \
              received it at {}",
             ledger.message(attempt.id),
             ledger.clock(confirmed),
@@ -95,7 +96,8 @@ fn outlived(ledger: &Ledger<'_>, attempt: &Attempt, sighting: &Sighting, emptyin
     })
 }
 
-/// A queue that ended with messages or consumers, although all deletes that were under way had a condition against it.
+/// Returns a witness if the queue was deleted with messages or consumers, although `if-empty` or `if-unused` on every
+/// in-flight delete forbade that.
 fn against_its_condition(
     ledger: &Ledger<'_>,
     group: GroupId,

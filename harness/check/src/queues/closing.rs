@@ -1,11 +1,12 @@
-//! Part of `settle-applied`: what a client had acked before it closed its connection in order stays acked.
+//! Part of `settle-applied`: acks sent before a clean connection close are not lost.
 //!
-//! The broker reads everything that came before the client's goodbye, and a queue applies what one channel did in the
-//! order in which it was done: the acks, then the channel's end. So the end may put back only what was not acked. A
-//! node that is given up takes everything of all its clients with it, acks that are under way among it; that is told
-//! apart by another consumer of the same node that stays. Once the broker has agreed to the goodbye, nothing is under
-//! way any more: whatever puts a message back later, the broker spoke too soon. So it did if the message had been put
-//! back before, and the client's node had not heard of that: then it cannot have known what became of the ack.
+//! The broker reads all frames that precede `connection.close`, and a queue applies a channel's commands in order.
+//! Closing the channel may therefore requeue only unacked messages. In-flight acks may be lost if the whole node is
+//! declared lost. That case is ruled out if another consumer of the node stays attached.
+//!
+//! After `close-ok`, no ack may still be in flight, so a later requeue means that the broker replied too early. It also
+//! replied too early if the message was requeued before the close but the client's node had not yet applied that entry.
+//! The node then cannot have known the outcome of the ack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,10 +23,11 @@ use crate::{
     queues::settles::{End, Word},
 };
 
-/// A channel as its node knows it.
+/// Identifies a channel in a queue's log by group, node and channel number.
 type Key = (GroupId, NodeId, u64);
 
-/// An ack that was undone by its own channel's end, although the client had left in order; and how many were looked at.
+/// Returns the number of acks sent before a clean connection close, and a witness for the first whose message was
+/// wrongly requeued.
 pub(crate) fn forgotten_acks(
     ledger: &Ledger<'_>,
     words: &BTreeMap<ChannelId, Vec<Word>>,
@@ -64,8 +66,8 @@ pub(crate) fn forgotten_acks(
             };
             if end.at > *closed || by_own_end || unheard() {
                 let sentence = format!(
-                    "{} acked message {} of {} on channel {} at {} and then closed its connection in order, at {}; but \
-                     the message was put back at {}",
+                    "{} acked message {} of {} on channel {} at {} and then closed its connection cleanly at {}; but \
+                     the message was requeued at {}",
                     ledger.client(channel),
                     given.message,
                     ledger.group(given.group),
@@ -81,7 +83,7 @@ pub(crate) fn forgotten_acks(
     (checked, None)
 }
 
-/// The entry of the queue's log that ended an attempt.
+/// Returns the index of the log entry that ended an assignment.
 fn entry_of(ledger: &Ledger<'_>, group: GroupId, end: &End) -> Option<LogIndex> {
     ledger.tape().queues.get(&group)?.facts[end.place..].iter().find_map(|fact| match *fact.what {
         Observation::Applied { index, .. } => Some(index),
@@ -89,7 +91,7 @@ fn entry_of(ledger: &Ledger<'_>, group: GroupId, end: &End) -> Option<LogIndex> 
     })
 }
 
-/// How far `node` had applied the queue's log right before `at`.
+/// Returns the applied index of `node` for the queue just before `at`.
 fn applied_before(ledger: &Ledger<'_>, node: NodeId, queue: GroupId, at: Position) -> LogIndex {
     let last =
         ledger.history.events[..at].iter().rev().find_map(|event| match event.kind {
@@ -103,8 +105,8 @@ fn applied_before(ledger: &Ledger<'_>, node: NodeId, queue: GroupId, at: Positio
     last.unwrap_or_default()
 }
 
-/// The places, among the facts of its queue's log, of the entry that ended each channel and no other one of its node,
-/// while the node had consumers left.
+/// Returns, for each channel, the range of effects of the log entry that detached it. Includes only entries after which
+/// the node still had consumers, which shows that the node was not declared lost.
 fn own_ends(ledger: &Ledger<'_>) -> BTreeMap<Key, (usize, usize)> {
     let mut own = BTreeMap::new();
     for (&group, tape) in &ledger.tape().queues {

@@ -9,7 +9,8 @@ use crate::{
     queues::settles::End,
 };
 
-/// How many commits were looked at, and the first that was answered while its client still held the message.
+/// Returns the number of transactional settles checked, and a witness for the first whose `tx.commit` was answered
+/// before the queue applied it.
 pub(crate) fn committed_early(ledger: &Ledger<'_>, ends: &BTreeMap<Given, Option<End>>) -> (u64, Option<Witness>) {
     let commits = ledger.outside_events().filter_map(|(at, event)| match event.kind {
         EventKind::SettleCommitted { channel, tag } => Some((at, channel, tag)),

@@ -1,11 +1,12 @@
-//! `confirm-protocol`: a publish on a channel in confirm mode gets one outcome, and the right kind of one.
+//! `confirm-protocol`: each publish on a channel in confirm mode gets exactly one outcome, of the correct kind.
 //!
-//! Confirms may come in any order and cover several publishes. What is not allowed: a second outcome, an outcome or a
-//! return for what was never published or is answered already, a message that is both returned and delivered or that is
-//! returned by a queue that is there, and a publish that is passed over: a later one to the same queue is confirmed,
-//! the channel lives on, and nothing comes. (An unroutable message that is confirmed without a return looks like a lost
-//! one, and is found as that. Publishes that nothing overtakes are `liveness`'s matter.) For nacks, see
-//! [`super::refusals`].
+//! Confirms may arrive in any order and may cover several publishes. These are violations:
+//! - a second outcome, or an outcome or return that matches no pending publish;
+//! - a message that is both returned and delivered, or is returned although its queue exists;
+//! - a publish that gets no outcome on an open channel, although a later publish to the same queue is confirmed.
+//!
+//! An unroutable message that is confirmed without a return is reported as lost. `liveness` covers other unanswered
+//! publishes. For nacks, see [`super::nacks`].
 
 use std::collections::{BTreeMap, btree_map::Entry};
 
@@ -21,8 +22,8 @@ use crate::{
 
 const UNIT: &str = "publishes";
 
-/// How long an outcome may come after that of a later publish, in virtual nanoseconds. A queue applies publishes in
-/// order and a channel's frames stay in order, so this is generous.
+/// How long the outcome of a publish may lag behind the confirm of a later publish, in virtual nanoseconds. This is
+/// generous, because queues and channels both preserve order.
 const OVERTAKEN_NS: u64 = 1_000_000_000;
 
 pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
@@ -36,7 +37,7 @@ pub(crate) fn confirm_protocol(ledger: &Ledger<'_>) -> Judgement {
     Judgement::unless(checked, UNIT, witness)
 }
 
-/// Each publish has at most one outcome, and each outcome has its publish before it.
+/// Finds a second outcome for one publish, or an outcome without an earlier publish.
 fn outcomes(ledger: &Ledger<'_>) -> Option<Witness> {
     let mut open = BTreeMap::new();
     let mut answered = BTreeMap::new();
@@ -73,7 +74,7 @@ fn outcomes(ledger: &Ledger<'_>) -> Option<Witness> {
                     Stray::Return { message: None } => "a message back".to_owned(),
                 };
                 let sentence = format!(
-                    "{} received {what} on channel {} at {}, where it had no such publish open",
+                    "{} received {what} on channel {} at {}, where it had no such publish pending",
                     ledger.client(*channel),
                     channel.0,
                     ledger.clock(at)
@@ -87,15 +88,15 @@ fn outcomes(ledger: &Ledger<'_>) -> Option<Witness> {
     None
 }
 
-/// Nothing is returned as unroutable from a queue that is there. One that took an earlier message of the same channel
-/// is there, and the channel's node knows it, unless somebody may have deleted or unbound it since.
+/// Finds a message returned as unroutable although its queue had accepted an earlier message from the same channel. The
+/// earlier confirm proves that the node knows the queue, unless it may have been deleted or unbound since.
 fn unroutable(ledger: &Ledger<'_>) -> Option<Witness> {
     let mut took: BTreeMap<_, (&Attempt, Position)> = BTreeMap::new();
     for attempt in &ledger.attempts {
         let key = (attempt.channel, attempt.queue);
         match attempt.outcome {
             Some((PublishOutcome::Confirmed, at)) if was_put(attempt) => {
-                // The latest that was confirmed: the shorter ago, the less can have changed.
+                // If the topology changes, use the latest confirm, which leaves the shortest window for a change.
                 match took.entry(key) {
                     Entry::Vacant(entry) => drop(entry.insert((attempt, at))),
                     Entry::Occupied(mut entry) if ledger.topology.has_changes() => drop(entry.insert((attempt, at))),
@@ -110,7 +111,7 @@ fn unroutable(ledger: &Ledger<'_>) -> Option<Witness> {
                     continue;
                 }
                 let sentence = format!(
-                    "{} was returned as unroutable at {}, but its queue, {}, had taken {} on the same channel before, \
+                    "{} was returned as unroutable at {}, but its queue, {}, had accepted {} on the same channel before, \
                      at {}",
                     ledger.message(attempt.id),
                     ledger.clock(at),
@@ -126,12 +127,14 @@ fn unroutable(ledger: &Ledger<'_>) -> Option<Witness> {
     None
 }
 
-/// Nothing is returned whose queue was declared, and bound if need be, all the time: also where nothing ever arrived.
+/// Finds a message that was returned although its queue and any required binding existed throughout. This also covers
+/// queues that never accepted a message.
 fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
     if !ledger.topology.has_changes() {
         return None;
     }
-    // A queue may go with lost disks; on a broker that is only seen from outside, with its node as well.
+    // Stop at the first event that may destroy a queue: a loss of fsynced data or, on an external broker, any fault or
+    // node exit.
     let end = ledger.history.events.iter().position(|event| match event.kind {
         EventKind::SyncedDataLost { .. } => true,
         EventKind::FaultBegan { .. } | EventKind::NodeDown { .. } => ledger.groups.is_empty(),
@@ -139,11 +142,11 @@ fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
     });
     ledger.attempts.iter().filter(|attempt| !attempt.letter).find_map(|attempt| {
         let Some((PublishOutcome::Returned, at)) = attempt.outcome else { return None };
-        // RabbitMQ's delayed exchange returns what it keeps for later.
+        // RabbitMQ's delayed exchange sends `basic.return` for messages that it delays.
         let is_owed = attempt.delay.is_none() && end.is_none_or(|end| at < end);
         (is_owed && ledger.topology.has_way(attempt, attempt.published, at)).then(|| Witness {
             sentence: format!(
-                "{} was returned as unroutable at {}, although its way to {} was declared and nobody had removed it",
+                "{} was returned as unroutable at {}, although its route to {} was declared and had not been removed",
                 ledger.message(attempt.id),
                 ledger.clock(at),
                 ledger.queue(attempt.queue)
@@ -153,7 +156,7 @@ fn misrouted(ledger: &Ledger<'_>) -> Option<Witness> {
     })
 }
 
-/// Nothing is both returned and delivered.
+/// Finds a message that was both returned and delivered.
 fn returned(ledger: &Ledger<'_>) -> Option<Witness> {
     ledger.attempts.iter().find_map(|attempt| {
         let Some((PublishOutcome::Returned, returned)) = attempt.outcome else { return None };
@@ -169,7 +172,7 @@ fn returned(ledger: &Ledger<'_>) -> Option<Witness> {
     })
 }
 
-/// No publish stays without an outcome while later ones on its channel to its queue are confirmed.
+/// Finds a publish that got no outcome although a later publish on the same channel to the same queue was confirmed.
 fn passed_over(ledger: &Ledger<'_>) -> Option<Witness> {
     // The earliest confirm of a later publish, by channel and queue; attempts are walked backwards.
     let mut overtaking: BTreeMap<_, (&Attempt, Position)> = BTreeMap::new();
@@ -207,12 +210,12 @@ fn passed_over(ledger: &Ledger<'_>) -> Option<Witness> {
     Some(Witness { sentence, events })
 }
 
-/// Whether the confirm shows that the message's queue has taken it, and not that there was none.
+/// Returns whether a confirm proves that the message was enqueued, rather than dropped as unroutable.
 fn was_put(attempt: &Attempt) -> bool {
     !attempt.letter && (attempt.mandatory && attempt.alone || !attempt.sightings.is_empty())
 }
 
-/// Until when an outcome would have been heard, in virtual nanoseconds.
+/// Returns the time until which the publisher could have received an outcome, in virtual nanoseconds.
 fn waited_until(ledger: &Ledger<'_>, attempt: &Attempt) -> u64 {
     let lost = ledger.channels.get(&attempt.channel).and_then(|channel| channel.lost);
     let gave_up = attempt.outcome.map(|(_, at)| at);

@@ -1,10 +1,12 @@
-//! `delivery-count`: each requeue raises a message's count by one, whatever its cause (given back, consumer or
-//! connection gone, node given up), and nothing ever resets it. What no client has seen was never given away. Above the
-//! queue's `x-delivery-limit` the message is given up, no earlier and no later.
+//! `delivery-count`: each requeue increments a message's delivery count, and nothing resets it.
 //!
-//! From inside, exactly: see [`super::ownership`]. From the client's side, as the `x-delivery-count` header tells it:
-//! two deliveries of one message never have the same count, and what was certainly dispatched later has the higher
-//! one. A first delivery has none, which counts as 0; a redelivery without a count tells nothing.
+//! The cause does not matter: a nack or reject, a lost consumer or connection, or a node declared lost. An assignment
+//! that the channel declined does not count. The queue drops or dead-letters the message exactly when the count exceeds
+//! `x-delivery-limit`.
+//!
+//! [`super::ownership`] checks the exact counts in the queue's log. The client-side check uses the `x-delivery-count`
+//! header: two deliveries of a message never have the same count, and a delivery that was definitely dispatched later
+//! has the higher count. A first delivery has no header and counts as 0. A redelivery without the header is ignored.
 
 use std::collections::BTreeMap;
 
@@ -36,11 +38,11 @@ pub(crate) fn delivery_count(ledger: &Ledger<'_>) -> Judgement {
     }
 }
 
-/// A message that went back to its queue although it had come back too often, or was given up for that too early.
+/// Finds a message that was requeued beyond its delivery limit, or dropped before it reached the limit.
 fn limits(ledger: &Ledger<'_>) -> Option<Witness> {
     for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole && tape.broken.is_none()) {
         let Some(limit) = ledger.rules_of(group).delivery_limit else { continue };
-        // How often each message had been put back when it was given away last.
+        // The delivery count and position of each message's latest assignment.
         let mut given: BTreeMap<u64, (u32, Position)> = BTreeMap::new();
         for fact in &tape.facts {
             let (message, did) = match *fact.what {
@@ -52,15 +54,17 @@ fn limits(ledger: &Ledger<'_>) -> Option<Witness> {
                     given.remove(&message);
                     continue;
                 }
-                Observation::Requeued { message, .. } => (message, "put back once more"),
-                Observation::GivenUp { message, reason: Reason::DeliveryLimit, .. } => (message, "given up"),
+                Observation::Requeued { message, .. } => (message, "requeued once more"),
+                Observation::GivenUp { message, reason: Reason::DeliveryLimit, .. } => {
+                    (message, "dropped or dead-lettered")
+                }
                 _ => continue,
             };
             let Some((count, since)) = given.remove(&message) else { continue };
             let is_over = count >= limit;
             if is_over != matches!(fact.what, Observation::GivenUp { .. }) {
                 let sentence = format!(
-                    "message {message} of {} had been put back {count} times when it was {did} at {}; the queue's delivery \
+                    "message {message} of {} had been requeued {count} times when it was {did} at {}; the queue's delivery \
                      limit is {limit}",
                     ledger.group(group),
                     ledger.clock(fact.at)
@@ -79,7 +83,7 @@ fn count_of(sighting: &Sighting) -> Option<u32> {
 fn received(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let mut checked = 0;
     for attempt in ledger.attempts.iter().filter(|attempt| attempt.sightings.len() > 1) {
-        // A dead letter is a new message to its queue.
+        // Skip dead letters, because the count restarts in the target queue.
         let here = ledger.sightings_of(attempt).filter(|sighting| sighting.queue == attempt.queue && sighting.direct());
         let counted: Vec<(&Sighting, u32)> =
             here.filter_map(|sighting| Some((sighting, count_of(sighting)?))).collect();
@@ -95,7 +99,7 @@ fn received(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 .into_iter()
                 .flatten()
                 .find(|(_, earlier)| *earlier > count);
-            // Two first deliveries are a matter of `no-fresh-duplicate`.
+            // `no-fresh-duplicate` reports two deliveries with a count of 0.
             let same = by_count.get(&count).filter(|_| count > 0).map(|earlier| (*earlier, count));
             if let Some((earlier, known)) = lower.or(same) {
                 let sentence = format!(
@@ -118,7 +122,7 @@ fn received(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// The sighting that first reached the highest count of those up to `last`.
+/// Returns the first receipt that reached the highest delivery count in `highest[..=last]`.
 fn highest_up_to<'a>(highest: &[(&'a Sighting, u32)], last: usize) -> (&'a Sighting, u32) {
     let count = highest[last].1;
     highest[highest.partition_point(|(_, reached)| *reached < count)]

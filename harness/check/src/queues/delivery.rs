@@ -1,4 +1,4 @@
-//! What may be delivered, and how often: `no-phantom`, `no-fresh-duplicate`, `attempts-bound`.
+//! Checks which messages are delivered and how often: `no-phantom`, `no-fresh-duplicate` and `attempts-bound`.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use crate::evidence::{
     verdict::{Judgement, Witness, seconds},
 };
 
-/// A delivered message was published before, to that queue. Deliveries of publishes that were refused, or whose
-/// outcome is unknown, are allowed, and counted in the remark.
+/// Checks that every delivered message was previously published to that queue. Deliveries of refused publishes, or of
+/// publishes with an unknown outcome, are allowed and counted in the remark.
 pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "deliveries";
     let checked = ledger.sightings.len() as u64;
@@ -25,7 +25,7 @@ pub(crate) fn no_phantom(ledger: &Ledger<'_>) -> Judgement {
     Judgement::holds_with(checked, UNIT, remark)
 }
 
-/// How many deliveries are of publishes that were not confirmed.
+/// Counts the deliveries of messages whose publish was refused or had an unknown outcome.
 pub(crate) fn not_confirmed(ledger: &Ledger<'_>) -> Allowed {
     let mut allowed = Allowed::default();
     for sighting in &ledger.sightings {
@@ -44,7 +44,7 @@ fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
     let when = ledger.clock(sighting.received);
     let Some(id) = sighting.delivery.message else {
         let sentence = format!(
-            "{who} received a message from {queue} at {when} that nobody published with this body and these properties"
+            "{who} received a message from {queue} at {when} that was never published with this body and these properties"
         );
         return Some(Witness { sentence, events: vec![sighting.received] });
     };
@@ -69,11 +69,11 @@ fn phantom(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
     Some(Witness { sentence, events: vec![attempt.published, sighting.received] })
 }
 
-/// No attempt is delivered as fresh after an earlier delivery from the same queue.
+/// Checks that a message delivered again from the same queue has the `redelivered` flag.
 ///
-/// Order of receipt is not order of dispatch: a fresh delivery may be overtaken on its way by the redelivery to
-/// another channel. So a fresh delivery counts as a duplicate only of another fresh one, or of any that was received
-/// before this one can have been dispatched.
+/// Receipt order can differ from dispatch order: a redelivery to another channel may overtake the first delivery. An
+/// unflagged (fresh) delivery is therefore a duplicate only if there is another unflagged delivery, or a delivery
+/// received before this one can have been dispatched.
 pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "messages seen";
     let mut checked = 0;
@@ -115,7 +115,8 @@ pub(crate) fn no_fresh_duplicate(ledger: &Ledger<'_>) -> Judgement {
     Judgement::unless(checked, UNIT, ledger.sightings.iter().find_map(|sighting| fresh_long_after(ledger, sighting)))
 }
 
-/// A fresh delivery of a message that a long run has forgotten, which it does only after one.
+/// Returns a witness if a pruned message is delivered without the `redelivered` flag. A message is pruned from the
+/// history only after it has been delivered.
 fn fresh_long_after(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness> {
     let forgotten = &ledger.history.forgotten;
     let id =
@@ -130,10 +131,10 @@ fn fresh_long_after(ledger: &Ledger<'_>, sighting: &Sighting) -> Option<Witness>
     Some(Witness { sentence, events: vec![sighting.received] })
 }
 
-/// A sequence has no more entries in a queue than attempts were made to publish it there.
+/// Checks that a queue holds no more copies of a sequence number than there were attempts to publish it.
 ///
-/// Each attempt that was seen is an entry, and each of its fresh deliveries is one: a queue hands out an entry as
-/// fresh once. This counts entries from below, so it never reports what was not there.
+/// A delivered attempt counts as one copy per delivery without the `redelivered` flag, and as at least one. This is a
+/// lower bound, so the check has no false positives.
 pub(crate) fn attempts_bound(ledger: &Ledger<'_>) -> Judgement {
     #[derive(Default)]
     struct Count {

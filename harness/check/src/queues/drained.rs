@@ -1,8 +1,8 @@
-//! Whether the final drain found every queue empty, and what it shows where a node is down for good.
+//! Decides whether the final drain proved that every queue is empty, even if a node is permanently down.
 //!
-//! The drain goes through every member. One that lost what its disk had synced may refuse to start for ever, and then
-//! the drain fails, whatever the others do. What it found through the others is enough if, of the nodes and of each
-//! group's voters, a majority runs and has what it promised: what was confirmed is on one of them, then.
+//! The drain reads through every member. A node that lost fsynced data may refuse to start, which makes the drain fail.
+//! The results from the other nodes are sufficient if a majority of the nodes, and of each group's voters, is running
+//! with intact data. Every confirmed message is then on one of them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,14 +17,15 @@ use crate::evidence::{
     verdict::down,
 };
 
-/// Every queue was found empty.
+/// Evidence that the final drain found every queue empty.
 pub(crate) struct Emptied {
     pub(crate) at: Position,
-    /// Through every node but these: which, and why they are down.
+    /// Describes the nodes that the drain could not use, and why they are down.
     pub(crate) without: Option<String>,
 }
 
-/// When every queue was found empty through every node that can run, or why that never was.
+/// Returns the point at which the drain had found every queue empty through every node that can run, or the reason why
+/// it did not.
 pub(crate) fn emptied(ledger: &Ledger<'_>) -> Result<Emptied, String> {
     let reason = match &ledger.drain {
         Drain::Complete(at) => return Ok(Emptied { at: *at, without: None }),
@@ -45,8 +46,8 @@ pub(crate) fn emptied(ledger: &Ledger<'_>) -> Result<Emptied, String> {
     }
 }
 
-/// When the last of the queues was found empty, if each was in the drain's last round, through each of `nodes`. Whoever
-/// could not be asked then has told nothing, whatever it told before.
+/// Returns the position of the last `get-empty`, if the drain's last pass found every queue empty through each of
+/// `nodes`. Replies from earlier passes do not count.
 fn found_empty(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> Option<Position> {
     let round = ledger.drain_round?;
     let mut last: BTreeMap<(QueueId, NodeId), Option<Position>> = BTreeMap::new();
@@ -60,10 +61,10 @@ fn found_empty(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> Option<Position
     empty?.into_iter().max()
 }
 
-/// Why nodes do not run at the end, and what a scenario can do about it.
+/// Explains why each of `nodes` is down at the end, and how a scenario can avoid that.
 fn told(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> String {
     let why = |node: &NodeId| {
-        let mut text = format!("{node} does not run at the end");
+        let mut text = format!("{node} is down at the end");
         if let Some(crash) = ledger.crashes.iter().rfind(|crash| crash.node == *node) {
             let _ = write!(text, ": it {} at {}", down(crash.how), ledger.clock(crash.at));
             let fatal = ledger.observations().take_while(|(at, ..)| *at < crash.at).filter(|(_, of, _)| of == node);
@@ -72,8 +73,7 @@ fn told(ledger: &Ledger<'_>, nodes: &BTreeSet<NodeId>) -> String {
             }
         }
         if ledger.wiped.contains(node) {
-            text += ", after its disk had lost what it had synced, and the heal did not start it again; a step `wipe` \
-                     gives it an empty disk, as an operator would";
+            text += ", after it had lost fsynced data, and the heal did not restart it; add a `wipe` step to give it an empty disk, as an operator would";
         }
         text
     };

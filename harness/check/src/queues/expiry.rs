@@ -1,9 +1,9 @@
-//! `ttl`: a message is handed out as long as it lives, and is given up no earlier than its time is over, nor much
-//! later. `delay`: what an exchange was to keep for later comes no earlier than that.
+//! `ttl`: a message is delivered only within its TTL, and expires neither early nor much too late. `delay`: a delayed
+//! message is not delivered early.
 //!
-//! A queue's time is that at which a leader writes to its log, however long the commit takes. The log does not say by
-//! which clock its leader went: so a second is left over, and what happened while anything was wrong is not judged; nor
-//! is a run in which a step made clocks wrong.
+//! The time of a queue operation is the time at which the leader appends it, regardless of commit latency. The log does
+//! not record the leader's clock, so the check has a tolerance of one second. It skips periods with faults, and runs
+//! with clock skew.
 
 use std::collections::BTreeMap;
 
@@ -15,16 +15,17 @@ use crate::evidence::{
     verdict::{Judgement, Witness, seconds},
 };
 
-const UNIT: &str = "messages handed out or expired";
+const UNIT: &str = "messages delivered or expired";
 
 /// A millisecond in nanoseconds.
 const MS: u64 = 1_000_000;
 
-/// What is left over, in virtual nanoseconds: also for a commit, where clients say how late something came.
+/// The tolerance for TTL comparisons, in virtual nanoseconds. For times measured by clients, it also covers commit
+/// latency.
 const SLACK: u64 = 1_000_000_000;
 
-/// So long a message may stay in a queue at rest although its time is over, in virtual nanoseconds: the queue may be in
-/// the middle of an election.
+/// How long an expired message may stay in an idle queue, in virtual nanoseconds. This allows for an election in
+/// progress.
 const OVERSTAY: u64 = 5_000_000_000;
 
 pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
@@ -32,7 +33,7 @@ pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
     if ledger.history.skewed_clocks {
         return Judgement::holds(checked, UNIT);
     }
-    // Publishers may have their messages live shorter than the queue does.
+    // A per-message TTL can be shorter than the queue's TTL.
     let shortest = ledger.history.publishing.iter().filter_map(|how| how.ttl_ms).min();
     for (&group, tape) in &ledger.tape().queues {
         let of_queue = ledger.rules_of(group).ttl_ms;
@@ -47,14 +48,14 @@ pub(crate) fn ttl(ledger: &Ledger<'_>) -> Judgement {
     Judgement::unless(checked, UNIT, witness)
 }
 
-/// How long messages live in a queue, in virtual nanoseconds; `None`: as long as nobody takes them.
+/// The shortest and longest TTL of a queue's messages, in virtual nanoseconds. `max` is `None` if the queue has no TTL.
 #[derive(Clone, Copy)]
 struct Lives {
     least: u64,
     most: Option<u64>,
 }
 
-/// A message that its publisher let live for a while, and that came for the first time after that.
+/// Returns a witness if a message was first delivered after its per-message TTL had expired.
 fn outlived(ledger: &Ledger<'_>, sighting: &Sighting, checked: &mut u64) -> Option<Witness> {
     let attempt = &ledger.attempts[sighting.attempt? as usize];
     let ttl = attempt.ttl.filter(|_| sighting.direct() && sighting.fresh())?;
@@ -65,7 +66,7 @@ fn outlived(ledger: &Ledger<'_>, sighting: &Sighting, checked: &mut u64) -> Opti
         return None;
     }
     let sentence = format!(
-        "{} was confirmed at {} with {} to live, and {} received it at {}",
+        "{} was confirmed at {} with a TTL of {}, and {} received it at {}",
         ledger.message(attempt.id),
         ledger.clock(confirmed),
         seconds(ttl.saturating_mul(MS)),
@@ -76,7 +77,7 @@ fn outlived(ledger: &Ledger<'_>, sighting: &Sighting, checked: &mut u64) -> Opti
 }
 
 pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages that were to come later";
+    const UNIT: &str = "delayed messages";
     let mut checked = 0;
     if ledger.history.skewed_clocks {
         return Judgement::holds(checked, UNIT);
@@ -87,7 +88,7 @@ pub(crate) fn delay(ledger: &Ledger<'_>) -> Judgement {
         checked += 1;
         if ledger.time(sighting.received).0 < ledger.time(attempt.published).0.saturating_add(delay) {
             let sentence = format!(
-                "{} was published at {} to come after {}, but {} received it at {}",
+                "{} was published at {} with a delay of {}, but {} received it at {}",
                 ledger.message(attempt.id),
                 ledger.clock(attempt.published),
                 seconds(delay),
@@ -112,9 +113,9 @@ fn replay(
     let mut came: BTreeMap<u64, Position> = BTreeMap::new();
     let mut back: BTreeMap<u64, u64> = BTreeMap::new();
     let mut last = 0;
-    // Behind a younger one of a higher priority, a message waits for that one's end.
+    // In a priority queue, a message may expire late because it waits behind a newer message of higher priority.
     let in_order = ledger.rules_of(group).priorities == 0;
-    // Each entry ends with what says that it was applied.
+    // The effects of each log entry end with `Applied`.
     let is_end = |fact: &Fact<'_>| matches!(fact.what, Observation::Applied { .. });
     for facts in tape.facts.split_inclusive(is_end) {
         let Some(Fact { at, what: Observation::Applied { index, term, hash, .. }, .. }) = facts.last() else {
@@ -152,13 +153,13 @@ fn replay(
             };
             if wrong {
                 let did = match (expired, overstayed) {
-                    (true, true) => "given up only",
-                    (true, false) => "given up as too old",
-                    (false, _) => "handed out",
+                    (true, true) => "expired late",
+                    (true, false) => "expired early",
+                    (false, _) => "delivered",
                 };
                 let ttl = lives.most.filter(|_| overstayed).unwrap_or(ttl);
                 let sentence = format!(
-                    "message {message} of {} came at {} and was {did} at {}, although messages live for {} there",
+                    "message {message} of {} was enqueued at {} and was {did} at {}, although the TTL is {}",
                     ledger.group(group),
                     ledger.clock(since),
                     ledger.clock(at),
@@ -171,7 +172,8 @@ fn replay(
     None
 }
 
-/// When each entry of the group's log was first written, by its index, its term and a hash of what it holds.
+/// Returns the position at which each entry of the group's log was first appended, keyed by index, term and content
+/// hash.
 fn written(ledger: &Ledger<'_>, of: GroupId) -> BTreeMap<(LogIndex, Term, u64), Position> {
     let mut written = BTreeMap::new();
     for (at, _, observation) in ledger.observations() {

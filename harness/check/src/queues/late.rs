@@ -1,17 +1,21 @@
-//! What exchanges still keep for later when the final drain ends. That outlasts every delay that a scenario may ask
-//! for; but a queue counts by the clock of its leader, and a message that came while that was an hour ahead comes an
-//! hour late. And a queue that refuses what goes beyond its length takes a few at a time, however many are due.
+//! Counts the messages that are still in delayed exchanges when the final drain ends.
+//!
+//! The drain outlasts every delay that a scenario can set, but messages can remain for two reasons. Delays use the
+//! leader's clock, so a message published while that clock was an hour ahead arrives an hour late. Also, a
+//! `reject-publish` queue with a length limit accepts only a few of the due messages at a time.
 
 use ferret_history::EventKind;
 use warren_platform::Observation;
 
 use crate::evidence::ledger::{Attempt, Ledger};
 
-/// What Warren calls the queues in which exchanges keep what is to come later.
+/// The name prefix of the internal queues in which Warren stores delayed messages.
 const KEEPERS: &str = "amq.delayed.";
 
-/// How many messages exchanges may still keep, by the logs of their queues: none where all clocks were right and no
-/// queue can have refused one. `None` where no log tells, as of a broker whose insides nobody sees.
+/// Returns how many messages may still be waiting in delayed exchanges, according to the queue logs.
+///
+/// Returns 0 if no clock was skewed and no queue can have rejected a delayed message. Otherwise returns `None` if there
+/// are no logs, as with an external broker.
 pub(crate) fn kept_for_later(ledger: &Ledger<'_>) -> Option<u64> {
     let may_be_refused = |attempt: &Attempt| {
         let rules = ledger.rules(attempt.queue);
@@ -22,7 +26,7 @@ pub(crate) fn kept_for_later(ledger: &Ledger<'_>) -> Option<u64> {
     }
     let queues = &ledger.tape().queues;
     let events = &ledger.history.events;
-    // What they hand on afterwards comes too late for anybody to see.
+    // Messages forwarded after the drain count as pending, because no client can receive them.
     let drained = events.iter().rposition(|event| matches!(event.kind, EventKind::DrainEnded { .. }));
     let drained = drained.unwrap_or(events.len());
     let kept = queues.iter().filter(|(group, _)| ledger.group(**group).starts_with(KEEPERS)).map(|(_, tape)| {

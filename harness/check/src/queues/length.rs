@@ -1,9 +1,9 @@
-//! `max-length`: a queue has no more ready messages than its limit, gives none up for it while there is room, and makes
-//! room by its oldest one.
+//! `max-length`: a queue never has more ready messages than its limit, overflows only when full, and drops its oldest
+//! message first.
 //!
-//! It is judged after each entry of the queue's log. A queue that refuses publishes may be longer by what was put back.
-//! The log says nothing of sizes, so a limit of bytes counts as two of messages: by the smallest and by the largest
-//! body that can be in the queue.
+//! The length is checked after each log entry. A `reject-publish` queue may exceed its limit through requeues. The log
+//! has no message sizes, so a byte limit is converted to a range of message counts, using the smallest and largest
+//! possible body.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,16 +17,16 @@ use crate::evidence::{
 
 const UNIT: &str = "lengths of limited queues";
 
-/// In messages.
+/// Lower and upper bounds on a queue's capacity, in messages.
 #[derive(Clone, Copy)]
 struct Limit {
-    /// With fewer, there is room for another.
+    /// A queue with fewer messages than this can always accept another.
     least: u64,
-    /// There are never more.
+    /// The queue must never have more ready messages than this.
     most: u64,
 }
 
-/// What one entry did.
+/// The effect of one log entry on the queue's length.
 #[derive(Default)]
 struct Entry {
     at: Position,
@@ -35,12 +35,12 @@ struct Entry {
     published: u64,
     requeued: u64,
     overflowed: bool,
-    /// A message that made room, and an older one that stayed.
+    /// The number of a message dropped on overflow, and the number of an older message that was kept.
     out_of_turn: Option<(u64, u64)>,
 }
 
 impl Entry {
-    /// The most that can have been ready at any moment.
+    /// Returns an upper bound on the number of ready messages while the entry was applied.
     fn peak(&self) -> u64 {
         self.ready_before + self.published + self.requeued
     }
@@ -61,7 +61,7 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
                 _ if entry.overflowed && entry.peak() <= limit.least => {
                     format!("overflowed with a length of {}", entry.peak())
                 }
-                Some((gone, older)) => format!("gave up message {gone} in place of its oldest one, {older},"),
+                Some((gone, older)) => format!("dropped message {gone} instead of its oldest one, {older},"),
                 None => continue,
             };
             let declared = [("max-length", rules.length_max), ("max-length-bytes", rules.bytes_max)];
@@ -74,7 +74,7 @@ pub(crate) fn max_length(ledger: &Ledger<'_>) -> Judgement {
     Judgement::holds(checked, UNIT)
 }
 
-/// The entries in which queues that refuse publishes may have been full, in order, by the names of the queues.
+/// Returns, by queue name, the sorted positions of the entries at which each `reject-publish` queue may have been full.
 pub(crate) fn when_full(ledger: &Ledger<'_>) -> BTreeMap<String, Vec<Position>> {
     let mut full: BTreeMap<String, Vec<Position>> = BTreeMap::new();
     for (group, tape, limit) in limited(ledger).filter(|(group, ..)| ledger.rules_of(*group).refuses) {
@@ -97,7 +97,7 @@ fn limit(ledger: &Ledger<'_>, group: GroupId) -> Option<Limit> {
     let queue = ledger.history.queues.iter().position(|queue| ledger.groups.get(&group) == Some(queue));
     let [smallest, largest] =
         queue.and_then(|queue| ledger.history.bodies.get(queue).copied()).unwrap_or([1, u64::MAX]);
-    // One that refuses takes the message that crosses its limit.
+    // A `reject-publish` queue still accepts the message that crosses its byte limit.
     let most = if rules.refuses { bytes.div_ceil(smallest.max(1)) } else { bytes / smallest.max(1) };
     Some(Limit { least: messages.min(bytes / largest.max(1)), most: messages.min(most) })
 }

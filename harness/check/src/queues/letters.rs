@@ -1,12 +1,14 @@
-//! `dead-letter`: what a queue gives up arrives where its dead letters go, and says truly how it came there.
+//! `dead-letter`: a dead-lettered message reaches its target queue at least once, with a correct source, reason and
+//! count.
 //!
-//! A queue's log tells which messages it gave up, by their numbers. Which message that is, is known if a client has
-//! had it before; others are the matter of `no-confirmed-loss`, which looks for them in both queues. It may arrive
-//! more than once. Not asked for: what the next queue may drop in its turn, what somebody may have purged there or
-//! taken without acks, and what was given up when the final drain had begun its last round.
+//! A queue's log identifies dead-lettered messages by number. The message id is known only if a client received the
+//! message earlier. `no-confirmed-loss` covers the other messages by looking in both queues. A message is exempt if the
+//! target queue may drop it, may have been purged or has no-ack consumers, or if it was dead-lettered after the final
+//! drain began its last pass.
 //!
-//! What a client rejects often waits in a queue without consumers, and comes back. RabbitMQ ends such a circle for what
-//! nobody has rejected, so only what was rejected is asked for, as far as it cannot have gone round unseen.
+//! In a common retry pattern, a rejected message waits in a queue without consumers and then returns. RabbitMQ drops a
+//! message that completes such a cycle without a rejection. In a cycle, only rejected messages are therefore checked,
+//! and only if they cannot have completed it again undelivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,18 +26,18 @@ use crate::{
 
 const UNIT: &str = "dead letters";
 
-/// So long the deletion of a queue waits for what the queue has given up, in virtual nanoseconds.
+/// How long a queue delete waits for pending dead letters to be forwarded, in virtual nanoseconds.
 const DELETE_PATIENCE: u64 = 5_000_000_000;
 
-/// A message that its queue gave up.
+/// A message that its queue dropped or dead-lettered.
 struct Death {
     at: Position,
     group: GroupId,
     number: u64,
     reason: Reason,
-    /// When its queue was told that it has arrived.
+    /// The position at which the source queue settled the message, after the target had accepted it.
     buried: Option<Position>,
-    /// Its queue had been deleted by then: who still held something there may have said so later.
+    /// Whether the source queue was already deleted. A consumer can still reject a message after the delete.
     late: bool,
 }
 
@@ -58,7 +60,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     let circles: BTreeMap<GroupId, Circle> =
         ledger.tape().queues.keys().filter_map(|group| Some((*group, circle(ledger, *group)?))).collect();
     let mut missing_in_circles: BTreeMap<GroupId, Vec<(&Death, MessageId, QueueId)>> = BTreeMap::new();
-    // Where the dead letters of each queue must be seen: in the first of these, or further on.
+    // For each queue, the queues from which its dead letters may be delivered. The direct target comes first.
     let onward = |group: &GroupId| {
         let to = ledger.rules_of(*group).dead_letters.filter(|to| keeps(ledger, *to))?;
         Some((*group, [vec![to], reached_from(ledger.history, &[to])].concat()))
@@ -67,11 +69,12 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     for death in deaths.iter().filter(|death| !death.late) {
         let circle = circles.get(&death.group).filter(|_| death.reason == Reason::Rejected);
         let Some(onward) = onward.get(&death.group).or(circle.map(|circle| &circle.queues)) else { continue };
-        // What a full queue refuses stays where it was, also until the drain is over, or goes with its deleted queue.
+        // If a full target rejects a dead letter, the message stays in the source queue. It may remain there past the
+        // drain or be deleted with that queue.
         if death.buried.is_none_or(|buried| buried > last_round) && ledger.rules(onward[0]).refuses {
             continue;
         }
-        // Deleting a queue waits a while for its dead letters.
+        // A delete waits only a limited time for pending dead letters, so a fault during that time may lose them.
         let died = ledger.time(death.at).0;
         let too_long = || ledger.calm().disturbed(died, died.saturating_add(DELETE_PATIENCE));
         if ledger.is_deleted(death.group) && death.buried.is_none() && too_long() {
@@ -92,7 +95,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
             missing.push((death, message, onward[0]));
         }
     }
-    // What came back may have been given up anew before anybody saw it.
+    // A message that completed the cycle may have been dead-lettered again before any client received it.
     for (group, cases) in missing_in_circles {
         let unseen = |death: &&Death| death.group == group && !numbered.contains_key(&(group, death.number));
         if cases.len() > deaths.iter().filter(unseen).count() {
@@ -104,7 +107,7 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
         return Judgement::undecided(checked, UNIT, format!("{} were not seen, but {reason}", missing.len()));
     }
     let sentence = format!(
-        "{} gave {} up at {} because {}; it never came to {}, where its dead letters go, although the final drain found \
+        "{} dead-lettered {} at {} because {}; it never reached the dead-letter queue {}, although the final drain found \
          every queue empty",
         ledger.group(death.group),
         ledger.message(message),
@@ -115,8 +118,8 @@ pub(crate) fn dead_letter(ledger: &Ledger<'_>) -> Judgement {
     Judgement::violated(checked, UNIT, Witness { sentence, events: vec![death.at, last_round] }).cases(missing.len())
 }
 
-/// With `reject-publish-dlx` a nacked message is seen all the same: as a dead letter, or in its queue if that took it
-/// and the nack had another reason.
+/// Checks that a message nacked by a `reject-publish-dlx` queue is still delivered: as a dead letter, or from the queue
+/// itself if the nack had another cause.
 fn refused(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let forwards = |queue: &QueueId| {
         let rules = ledger.rules(*queue);
@@ -132,7 +135,7 @@ fn refused(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
         checked += 1;
         if attempt.sightings.is_empty() && !ledger.came_dead(attempt) && nacked < last_round {
             let sentence = format!(
-                "{} refused {} at {}; it never came where dead letters go, although the queue has reject-publish-dlx",
+                "{} refused {} at {}; it never reached the dead-letter queue, although the queue has reject-publish-dlx",
                 ledger.queue(attempt.queue),
                 ledger.message(attempt.id),
                 ledger.clock(nacked)
@@ -143,8 +146,8 @@ fn refused(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// A dead letter that its queue let go of, although the next one was there all the time and took nothing meanwhile. The
-/// logs show that also where somebody may have emptied the next queue since.
+/// Finds a dead letter that the source queue settled, although the target queue existed and enqueued nothing in that
+/// period. This uses the logs, so it works even if the target was purged later.
 fn buried_unsent(ledger: &Ledger<'_>, deaths: &[Death]) -> Option<Witness> {
     let tapes = &ledger.tape().queues;
     if deaths.is_empty() || tapes.values().any(|tape| !tape.whole || tape.broken.is_some()) {
@@ -162,8 +165,7 @@ fn buried_unsent(ledger: &Ledger<'_>, deaths: &[Death]) -> Option<Witness> {
         let came = arrivals.get(&ledger.queue(to)).is_some_and(|came| came.range(death.at..buried).next().is_some());
         (!came && !circles && ledger.topology.has_queue(to, death.at, buried)).then(|| Witness {
             sentence: format!(
-                "{} gave message {} up at {} and let go of it at {}; {}, where its dead letters go, was there all that \
-                 time and took nothing",
+                "{} dead-lettered message {} at {} and removed it at {}; the dead-letter queue {} existed all that time and enqueued nothing",
                 ledger.group(death.group),
                 death.number,
                 ledger.clock(death.at),
@@ -175,7 +177,7 @@ fn buried_unsent(ledger: &Ledger<'_>, deaths: &[Death]) -> Option<Witness> {
     })
 }
 
-/// Each once, in order of time.
+/// Returns every drop or dead-lettering in the queue logs once, in time order.
 fn deaths(ledger: &Ledger<'_>) -> Vec<Death> {
     let mut deaths = Vec::new();
     for (&group, tape) in &ledger.tape().queues {
@@ -197,15 +199,15 @@ fn deaths(ledger: &Ledger<'_>) -> Vec<Death> {
     deaths
 }
 
-/// A way from a queue back to itself on which messages only wait.
+/// A dead-letter route that leads back to its source queue, through queues in which messages only wait for a TTL.
 struct Circle {
-    /// Where they are seen again, at the latest; the first is the next one.
+    /// The queues of the cycle, from the direct dead-letter target to the source queue.
     queues: Vec<QueueId>,
-    /// How long they are on their way, at most, in virtual nanoseconds.
+    /// The longest time that a message needs to complete the cycle, in virtual nanoseconds.
     waits: u64,
 }
 
-/// So long a dead letter may take from one queue to the next, in virtual nanoseconds.
+/// The time allowed for forwarding a dead letter to the next queue, in virtual nanoseconds.
 const FORWARDED: u64 = 1_000_000_000;
 
 fn circle(ledger: &Ledger<'_>, group: GroupId) -> Option<Circle> {
@@ -223,7 +225,7 @@ fn circle(ledger: &Ledger<'_>, group: GroupId) -> Option<Circle> {
             return None;
         }
         if last != from {
-            // Whoever puts a message back often enough has it given up for a reason that may end the circle.
+            // A delivery limit can dead-letter the message for a reason that ends the cycle, so skip such queues.
             let ttl = rules.ttl_ms.filter(|_| rules.delivery_limit.is_none())?;
             waits = waits.saturating_add(ttl.saturating_mul(1_000_000)).saturating_add(FORWARDED);
         } else if rules.ttl_ms.is_some() {
@@ -237,21 +239,22 @@ fn circle(ledger: &Ledger<'_>, group: GroupId) -> Option<Circle> {
     }
 }
 
-/// Whether what comes to the queue as a dead letter must be seen there.
+/// Returns whether every dead letter that reaches the queue must eventually be delivered to a client.
 fn keeps(ledger: &Ledger<'_>, queue: QueueId) -> bool {
     ledger.end_unseen(queue, false, true) == End::Delivered
         && !reached_from(ledger.history, &[queue]).contains(&queue)
         && !may_be_emptied(ledger, queue)
 }
 
-/// Whether somebody may have removed messages there, or taken them without acks.
+/// Returns whether the queue may have been purged, deleted, or consumed in no-ack mode.
 fn may_be_emptied(ledger: &Ledger<'_>, queue: QueueId) -> bool {
     ledger.topology.first_removal(queue).is_some()
         || ledger.subscriptions.iter().any(|taker| taker.no_ack && taker.queue == queue)
         || ledger.gets.iter().any(|get| get.no_ack && get.queue == queue)
 }
 
-/// What dead letters say of their way: the queue sends them here, and has given something up for that reason before.
+/// Checks the origin that each received dead letter claims. The source queue must route dead letters to this queue, and
+/// must have dead-lettered a message for that reason earlier.
 fn told_truly(ledger: &Ledger<'_>, deaths: &[Death]) -> (u64, Option<Witness>) {
     let mut first: BTreeMap<(String, Reason), Position> = BTreeMap::new();
     for death in deaths.iter().rev() {
@@ -273,14 +276,14 @@ fn told_truly(ledger: &Ledger<'_>, deaths: &[Death]) -> (u64, Option<Witness>) {
         let wrong = if ledger.rules(from).letter_queues().all(|to| to != sighting.queue) {
             format!("{queue} does not send its dead letters there")
         } else if count == 0 {
-            format!("{queue} is said to have given it up 0 times")
+            format!("its x-death count for {queue} is 0")
         } else if told.contains(&queue) && !happened {
-            format!("{queue} had given nothing up for that reason")
+            format!("{queue} had dead-lettered nothing for that reason")
         } else {
             continue;
         };
         let sentence = format!(
-            "{} received {} from {} at {} as a dead letter of {queue}, given up because {}; but {wrong}",
+            "{} received {} from {} at {} as a dead letter of {queue}, because {}; but {wrong}",
             ledger.client(channel),
             sighting.delivery.message.map_or("a message".to_owned(), |message| ledger.message(message)),
             ledger.queue(sighting.queue),

@@ -1,17 +1,16 @@
-//! `queue-linearizable`: publishes and first removals are those of one FIFO queue, decided by [`fifo`].
+//! `queue-linearizable`: publishes and first removals are linearizable as one FIFO queue, as decided by [`fifo`].
 //!
-//! What becomes an interval (in positions of the history):
-//! - a publish: from its sending to its confirm or its first receipt, whichever is first. One that was never
-//!   confirmed and never seen is left out: it may not have happened;
-//! - a first removal: if the message was seen fresh, from the earliest moment at which it can have been dispatched to
-//!   that channel ([`Sighting::dispatched_after`]) to its first receipt; if it was only ever seen redelivered, from
-//!   its publish: the first copy was lost on its way. The same holds if somebody had had no room for it before;
-//! - a confirmed message that was never seen may have been removed unseen at any time after something could remove
-//!   it, as its own time to live can; if nothing could, it was never removed;
-//! - a confirmed message that was never seen, and for which no queue may have been there, is left out: it may never
-//!   have been added. A purge or a delete of the queue may remove messages unseen (see `topology`);
-//! - a get that was answered with "empty". A message counts as present only from the end of its publish to the start
-//!   of its first removal: what was requeued may be held by someone else.
+//! Operations become intervals of history positions as follows:
+//! - A publish lasts from its sending to its confirm or first receipt, whichever is earlier. A publish that was neither
+//!   confirmed nor delivered is omitted, because it may not have happened.
+//! - A first removal lasts from the earliest possible dispatch ([`Receipt::dispatched_after`]) to the first receipt. It
+//!   starts at the publish instead if only redeliveries arrived (the first delivery was lost), or if a channel had
+//!   declined the message.
+//! - A confirmed but undelivered message may have been removed at any time after a removal became possible, for example
+//!   by a TTL, a purge or a delete (see `topology`). If none was possible, it was never removed.
+//! - A confirmed but undelivered message that may have been unroutable is omitted.
+//! - A `basic.get` answered with `get-empty` is an empty removal. A message counts as present only from the end of its
+//!   publish to the start of its first removal, because another consumer may hold it after a requeue.
 
 use ferret_history::QueueId;
 
@@ -29,9 +28,9 @@ const UNIT: &str = "operations";
 
 pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
     let mut partitions: Vec<Partition> = Vec::new();
-    // By priority, a queue is none of FIFO.
+    // Priority queues are not FIFO.
     let is_fifo = |queue| ledger.rules(queue).priorities == 0;
-    // What its exchange keeps for later comes when it comes.
+    // Skip delayed messages, because the time at which they are enqueued is unknown.
     let attempts = ledger.attempts.iter().filter(|attempt| attempt.delay.is_none());
     for attempt in attempts.filter(|attempt| is_fifo(attempt.queue)) {
         partition(ledger, &mut partitions, attempt.queue).attempts.push(attempt);
@@ -57,13 +56,15 @@ pub(crate) fn queue_linearizable(ledger: &Ledger<'_>) -> Judgement {
 
 struct Partition<'l> {
     queue: QueueId,
-    /// See [`blind_from`].
+    /// The position from which messages may have left the queue without a client receiving them. `None` if that is
+    /// impossible.
     blind_from: Option<Position>,
     attempts: Vec<&'l Attempt>,
     intervals: Vec<Interval>,
 }
 
-/// From when on a message of `queue` may have been removed without anyone having seen it; `None`: never.
+/// Returns the position from which messages may have left `queue` without a client receiving them, or `None` if that is
+/// impossible.
 pub fn blind_from(ledger: &Ledger<'_>, queue: QueueId) -> Option<Position> {
     if ledger.rules(queue).drop_unseen() {
         return Some(0);
@@ -88,7 +89,7 @@ fn partition<'a, 'l>(
 
 impl Partition<'_> {
     fn add(&mut self, value: u64, attempt: &Attempt, ledger: &Ledger<'_>) {
-        // Dead letters come at any time, and may come twice.
+        // Skip dead letters, which can be enqueued at any time and more than once.
         let here =
             || ledger.sightings_of(attempt).filter(|sighting| sighting.queue == attempt.queue && sighting.direct());
         let first: Option<&Sighting> = here().next();
@@ -97,7 +98,8 @@ impl Partition<'_> {
         if first.is_none() && !put_for_certain(ledger, attempt, proven) {
             return;
         }
-        // It may have expired at once, or wait behind others for ever: it shows nothing.
+        // Skip an undelivered message with a TTL. It may have expired immediately, or may still be waiting behind other
+        // messages.
         if first.is_none() && attempt.ttl.is_some() && self.blind_from.is_none() {
             return;
         }
@@ -126,7 +128,7 @@ impl Partition<'_> {
 fn tell(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Pattern) -> Witness {
     let queue = ledger.queue(partition.queue);
     let mut events = Vec::new();
-    // An interval's ends are events of the history, except for "never".
+    // The bounds of an interval are event positions, except for `Position::MAX`, which means "never".
     let mut span = |index: usize| {
         let interval = partition.intervals[index];
         events
@@ -187,7 +189,7 @@ fn tell(ledger: &Ledger<'_>, partition: &Partition<'_>, pattern: &Pattern) -> Wi
 }
 
 impl Partition<'_> {
-    /// Where the message of an interval was published.
+    /// Returns the position at which the interval's message was published.
     fn publish_of(&self, interval: Interval) -> Option<Position> {
         match interval.operation {
             Operation::Add(_) => Some(interval.start as Position),

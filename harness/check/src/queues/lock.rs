@@ -25,7 +25,7 @@ use crate::{
     raft::logs::Entry,
 };
 
-const UNIT: &str = "times that the lock was taken";
+const UNIT: &str = "lock acquisitions";
 
 pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
     let mut taken = 0;
@@ -45,7 +45,7 @@ pub(crate) fn lock(ledger: &Ledger<'_>) -> Judgement {
     let Overlap { times, total } = overlap(ledger.history);
     let remark = (times > 0).then(|| {
         let total = seconds(total.0);
-        format!("{times} times a client had the lock while another still believed to have it ({total} in all): allowed")
+        format!("{times} times a client had the lock while another still believed that it held it ({total} in total): allowed")
     });
     Judgement::holds_with(taken, UNIT, remark)
 }
@@ -55,12 +55,12 @@ fn is_lock(ledger: &Ledger<'_>, group: GroupId) -> bool {
     ledger.history.locks.iter().any(|queue| name == Some(&ledger.queue(*queue)))
 }
 
-/// Who has the lock, since when.
+/// The channel that holds the lock, and the position at which it acquired the lock.
 #[derive(Clone, Copy)]
 struct Holder {
     node: NodeId,
     channel: u64,
-    /// How often the node had started by then: each life numbers its channels anew.
+    /// The number of times the node had started. Needed because channel numbers are reused after a restart.
     life: usize,
     since: Position,
 }
@@ -71,12 +71,13 @@ impl Holder {
     }
 }
 
-/// The holders by the message that each of them has: one of one, if all is well.
+/// The holder of each assigned message of the lock queue. A correct broker has at most one.
 #[derive(Default)]
 struct State(BTreeMap<u64, Holder>);
 
 impl State {
-    /// Gives whoever had the lock before, if an assignment goes to somebody else. `life`: that of a node now.
+    /// Applies an observation. Returns the existing holder if the lock is assigned to a second channel. `incarnation`
+    /// returns a node's current start count.
     fn follow(&mut self, at: Position, what: &Observation, life: impl Fn(NodeId) -> usize) -> Option<Holder> {
         match *what {
             Observation::Assigned { message, owner, channel, .. } => {
@@ -98,7 +99,8 @@ impl State {
     }
 }
 
-/// Follows the queue's log; gives how often the lock was taken, and the first time that it was taken from nobody.
+/// Replays the queue's log. Returns the number of lock acquisitions, and a witness for the first that happened while
+/// another channel held the lock.
 fn replay(ledger: &Ledger<'_>, group: GroupId, tape: &QueueTape<'_>) -> (u64, Option<Witness>) {
     let mut lives: BTreeMap<NodeId, Vec<Position>> = BTreeMap::new();
     for (at, node, observation) in ledger.observations() {
@@ -130,16 +132,16 @@ fn replay(ledger: &Ledger<'_>, group: GroupId, tape: &QueueTape<'_>) -> (u64, Op
     (taken, None)
 }
 
-/// One replica as it tells itself, since its state was last unknown.
+/// One replica's view of the lock, built from its events since its last restart or snapshot.
 #[derive(Default)]
 struct Replica {
     state: State,
     entries: BTreeMap<u64, Entry>,
-    /// The replicas that applied another entry somewhere.
+    /// The replicas that applied a different entry than this replica at some index.
     differs: BTreeSet<NodeId>,
 }
 
-/// Two replicas of different logs that have different holders at the same time.
+/// Finds two replicas with diverged logs that have different lock holders at the same time.
 fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
     let mut replicas: BTreeMap<NodeId, Replica> = BTreeMap::new();
     for (at, event) in ledger.history.events.iter().enumerate() {
@@ -158,7 +160,8 @@ fn split(ledger: &Ledger<'_>, group: GroupId) -> Option<Witness> {
             | Observation::Settled { group: of, .. }
                 if of == group =>
             {
-                // Each replica tells of an assignment in its own time, and so in different lives of the holder.
+                // Ignore incarnations here. Replicas report an assignment at different times, and the holder's node may
+                // restart in between.
                 replicas.entry(node).or_default().state.follow(at, what, |_| 0);
             }
             Observation::Applied { group: of, index, term, hash, .. } if of == group => {
@@ -213,16 +216,17 @@ fn forget(replicas: &mut BTreeMap<NodeId, Replica>, node: NodeId) {
     }
 }
 
-/// How clients' beliefs in having a lock overlapped.
+/// Statistics on periods in which several clients believed that they held the same lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Overlap {
-    /// How often a client was given the lock while another believed to have it.
+    /// How often a client acquired the lock while another client believed that it held the lock.
     pub(crate) times: u64,
-    /// How long more than one believed so.
+    /// The total time during which more than one client believed that it held the lock.
     pub(crate) total: Nanos,
 }
 
-/// A client believes to have what it received until it gives it back or finds its channel lost.
+/// Measures lock overlap as clients see it. A client believes that it holds the lock from the delivery until it settles
+/// the message or detects the loss of its channel.
 pub(crate) fn overlap(history: &History) -> Overlap {
     let locks: BTreeSet<QueueId> = history.locks.iter().copied().collect();
     let mut beliefs: BTreeMap<ChannelId, (QueueId, BTreeMap<u64, ()>)> = BTreeMap::new();

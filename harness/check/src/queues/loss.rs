@@ -1,10 +1,12 @@
-//! `no-confirmed-loss`: what was confirmed is seen at least once by the end of the drain (see [`super::drained`]).
+//! `no-confirmed-loss`: every confirmed message is delivered at least once by the end of the drain (see
+//! [`super::drained`]).
 //!
-//! A message that was seen counts as kept, whatever happened to it later: from then on its consumer decides. Not
-//! reported: messages that may have been dispatched, unseen, to a consumer that does not acknowledge (the broker is
-//! done with a message when it has sent it there), or one to each such get that was never answered; messages that a
-//! change of queues or bindings explains (see `topology`): no queue may have been there to take them, or they may have
-//! gone with a purge or a delete; and what an exchange still keeps for later (see [`super::late`]).
+//! A delivered message is never counted as lost, because the consumer is responsible for it from then on. These missing
+//! messages are not violations:
+//! - messages that may have been sent to a no-ack consumer, because the broker removes them on sending;
+//! - one message for each no-ack `basic.get` that got no reply;
+//! - messages that may have been unroutable, purged, or deleted with their queue (see `topology`);
+//! - messages that are still in a delayed exchange (see [`super::delayed`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,15 +45,15 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
             Fate::Taken => taken.push(attempt),
         }
     }
-    // More than are kept: some of them are lost, whichever.
+    // If more delayed messages are missing than the exchanges still hold, some were lost, although it is unknown which.
     let kept = kept_for_later(ledger);
     let places = kept.unwrap_or(0) as usize;
-    // A message is kept once, however many queues it is for.
+    // A delayed exchange stores a message once, regardless of the number of target queues.
     let mut waiting: BTreeSet<_> = late.iter().map(|attempt| attempt.id).collect();
     if waiting.len() > places {
         missing.append(&mut late);
     }
-    // What might have gone otherwise may be there, too.
+    // A delayed message that may have been purged or deleted could also still be in the exchange.
     taken.retain(|attempt| {
         if attempt.delay.is_some() && waiting.len() < places {
             waiting.insert(attempt.id);
@@ -70,12 +72,14 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         if dropped + taken.len() > 0 {
             let taken = taken.len();
             remarks.push(format!(
-                "{dropped} had no queue to go to, {taken} went with a purge or a delete, or by themselves: allowed"
+                "{dropped} had no target queue, {taken} were purged, deleted, expired or dropped by a limit: allowed"
             ));
         }
         if !waiting.is_empty() {
-            remarks
-                .push(format!("{} still wait in a delayed exchange, for a wrong clock or a full queue", waiting.len()));
+            remarks.push(format!(
+                "{} still wait in a delayed exchange, because of clock skew or a full queue",
+                waiting.len()
+            ));
         }
         return Judgement::holds_with(checked, UNIT, (!remarks.is_empty()).then(|| remarks.join("; ")));
     }
@@ -101,25 +105,26 @@ pub(crate) fn no_confirmed_loss(ledger: &Ledger<'_>) -> Judgement {
         return Judgement::violated(checked, UNIT, witness(ledger, lost, &drained)).cases(count);
     }
     if open.is_empty() {
-        let remark = format!("{count} went with answers to `basic.get` that never arrived: allowed without acks");
+        let remark = format!("{count} were in `basic.get` replies that never arrived: allowed without acks");
         return Judgement::holds_with(checked, UNIT, Some(remark));
     }
     let queues: BTreeSet<String> = open.iter().map(|attempt| ledger.queue(attempt.queue)).collect();
     let reason = format!(
         "{count} confirmed message{} not seen ({}), but may have been on the way to a consumer that does not \
-         acknowledge, or that acknowledged everything unseen{}",
+         acknowledge, or that acked all deliveries with tag 0{}",
         if count == 1 { " was" } else { "s were" },
         queues.into_iter().collect::<Vec<_>>().join(", "),
-        if open.iter().any(|attempt| may_wait(attempt)) { ", or wait for their time by a wrong clock" } else { "" }
+        if open.iter().any(|attempt| may_wait(attempt)) { ", or may still be delayed by clock skew" } else { "" }
     );
     Judgement::undecided(checked, UNIT, reason)
 }
 
-/// A message that no get without acks can have taken: each that was never answered may have taken one.
+/// Returns a missing message that unanswered no-ack gets cannot account for. Each such get may have removed one
+/// message.
 fn beyond_gets<'l>(ledger: &'l Ledger<'_>, missing: &[&'l Attempt]) -> Option<&'l Attempt> {
     let takers = |of: &Attempt| gets_without_answer(ledger, of).count();
     let lost = || missing.iter().copied().filter(|attempt| takers(attempt) == 0);
-    // One that did not come by another attempt either is the better example.
+    // As the witness, prefer a message that was not delivered through a retry of the publish either.
     let seen: BTreeSet<(ClientId, u64)> = ledger
         .attempts
         .iter()
@@ -131,7 +136,7 @@ fn beyond_gets<'l>(ledger: &'l Ledger<'_>, missing: &[&'l Attempt]) -> Option<&'
         return Some(lost);
     }
     let mut so_far: BTreeMap<QueueId, usize> = BTreeMap::new();
-    // The later a message came, the fewer gets can have taken it.
+    // Start with the newest message, because fewer gets can have removed a later message.
     missing.iter().rev().copied().find(|attempt| {
         let taken = so_far.entry(attempt.queue).or_default();
         *taken += 1;
@@ -139,19 +144,19 @@ fn beyond_gets<'l>(ledger: &'l Ledger<'_>, missing: &[&'l Attempt]) -> Option<&'
     })
 }
 
-/// When everything was seen that there was to see, or why that never was. Also a drain that went well has shown too
-/// little if it went through few nodes.
+/// Returns proof that the final drain received all remaining messages, or the reason why it may not have. Even a
+/// completed drain is insufficient unless a majority of the nodes is running.
 pub(crate) fn drained(ledger: &Ledger<'_>) -> Result<Emptied, String> {
     let running = ledger.running();
     let up = running.values().filter(|since| since.is_some()).count();
     if !running.is_empty() && up * 2 <= running.len() {
-        return Err(format!("only {up} of {} nodes run at the end: they may be on the others", running.len()));
+        return Err(format!("only {up} of {} nodes run at the end: the messages may be on the others", running.len()));
     }
     emptied(ledger)
 }
 
-/// Tells, of messages that were confirmed and never seen, whether they are somewhere all the same, or were
-/// rightly removed, as far as anyone can know.
+/// Returns a predicate for confirmed but undelivered messages. It is true if the message may still be stored or may
+/// have been removed legitimately.
 pub fn excuses<'l>(ledger: &'l Ledger<'_>) -> impl Fn(&Attempt) -> bool + 'l {
     let all = ledger.beyond_recovery().is_some() || drained(ledger).is_err();
     let explained =
@@ -162,18 +167,18 @@ pub fn excuses<'l>(ledger: &'l Ledger<'_>) -> impl Fn(&Attempt) -> bool + 'l {
     }
 }
 
-/// Whether a consumer or a get without acks, or a consumer that acked "everything" by tag 0, may have had the message
-/// on its way.
+/// Returns whether the message may have been settled in transit: by a no-ack consumer, a no-ack get, or a `multiple`
+/// ack with tag 0.
 fn may_be_settled_unseen(ledger: &Ledger<'_>, attempt: &Attempt) -> bool {
     may_be_acked_unseen(ledger, attempt) || gets_without_answer(ledger, attempt).next().is_some()
 }
 
-/// Whether the channel was still there after the message was published.
+/// Returns whether the channel was open at some time after the message was published.
 fn outlives(ledger: &Ledger<'_>, channel: ChannelId, attempt: &Attempt) -> bool {
     ledger.channels.get(&channel).is_none_or(|channel| channel.lost.is_none_or(|at| at > attempt.published))
 }
 
-/// The message's queue, and those that it may have gone on to without anybody's having seen it.
+/// Returns the message's queue, and the queues to which it may have been dead-lettered without a delivery.
 fn whereabouts(ledger: &Ledger<'_>, attempt: &Attempt) -> Vec<QueueId> {
     let rules = ledger.rules(attempt.queue);
     let moves_on = rules.drop_unseen() || attempt.ttl.is_some() || attempt.delay.is_some() && rules.forwards_refused;
@@ -184,7 +189,7 @@ fn whereabouts(ledger: &Ledger<'_>, attempt: &Attempt) -> Vec<QueueId> {
     queues
 }
 
-/// Gets without acks that may have taken the message, and were never answered.
+/// Returns the unanswered no-ack gets that may have removed the message.
 fn gets_without_answer<'l>(ledger: &'l Ledger<'_>, attempt: &'l Attempt) -> impl Iterator<Item = &'l Get> {
     let queues = whereabouts(ledger, attempt);
     let unanswered = move |get: &&Get| get.no_ack && get.reply.is_none() && queues.contains(&get.queue);
@@ -204,8 +209,8 @@ fn covers_all(settle: Settle) -> bool {
     matches!(settle, Settle::Ack { multiple: true } | Settle::Nack { multiple: true, requeue: false })
 }
 
-/// Whether `node`, which confirmed the message, had not heard of its queue since it started: when that was, and when it
-/// did hear of it.
+/// Detects that `node` confirmed the message after it started but before it opened the queue. Returns the positions of
+/// the start and of the opening.
 fn unknown_queue(ledger: &Ledger<'_>, lost: &Attempt, node: NodeId) -> Option<(Position, Position)> {
     let confirmed = lost.confirmed()?;
     let mut before = ledger.history.events[..lost.published].iter();
@@ -217,8 +222,9 @@ fn unknown_queue(ledger: &Ledger<'_>, lost: &Attempt, node: NodeId) -> Option<(P
     (opened > confirmed).then_some((began, opened))
 }
 
-/// Tells what happened to the nodes between the publish and the next election after the confirm, which is where a
-/// confirmed message usually goes. Whether the new leader had it, the order of events alone does not tell.
+/// Builds the witness for a lost message. It lists the crashes between the publish and the first election after the
+/// confirm, which is when messages are usually lost. The order of events does not show whether the new leader had the
+/// message.
 fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
     let confirmed = lost.confirmed().unwrap_or(lost.published);
     let node = ledger.channels.get(&lost.channel).map(|channel| channel.node);
@@ -230,7 +236,7 @@ fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
     let queue = ledger.queue(lost.queue);
     if let Some((began, opened)) = node.and_then(|node| unknown_queue(ledger, lost, node)) {
         sentence += &format!(
-            ", which did not know {queue} then: it had started at {} and heard of the queue at {}",
+            ", which did not know {queue} then: it had started at {} and opened the queue at {}",
             ledger.clock(began),
             ledger.clock(opened)
         );
@@ -255,7 +261,7 @@ fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
     }
     if let Some((asked, [sent, answered])) = deleted {
         sentence += &format!(
-            "; nobody had received it when {} asked at {} to {}, and that was done",
+            "; it was still undelivered when {} asked at {} to {}, which succeeded",
             ledger.client_index(asked.client.0),
             ledger.clock(sent),
             ledger.change(asked.change)
@@ -269,7 +275,7 @@ fn witness(ledger: &Ledger<'_>, lost: &Attempt, drained: &Emptied) -> Witness {
         "; it was never seen again{there}, although the final drain found every queue empty through every node"
     );
     if let Some(without) = &drained.without {
-        sentence += &format!(" but those that are down ({without})");
+        sentence += &format!(" except those that are down ({without})");
     }
     Witness { sentence, events }
 }

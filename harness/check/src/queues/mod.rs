@@ -1,4 +1,4 @@
-//! What clients are promised: each message, its order, its settles.
+//! Checkers for client-visible guarantees: delivery, ordering and acknowledgements.
 
 pub(crate) mod changes;
 pub(crate) mod closing;

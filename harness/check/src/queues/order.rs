@@ -1,9 +1,9 @@
-//! `publisher-order`: first deliveries keep the order of a publishing channel (AMQP 0-9-1, section 4.7).
+//! `publisher-order`: first deliveries keep the order of the publishing channel (AMQP 0-9-1, section 4.7).
 //!
-//! Between one publishing channel, one queue and one consuming channel, fresh deliveries never go back. Gaps are
-//! allowed: the missing message may have been refused, or taken by another consumer. Only the first sight of a message
-//! counts: a second one that claims to be fresh is the matter of `no-fresh-duplicate`. What another channel had no room
-//! for (see `unseen`) may come behind younger messages.
+//! Order is checked for each combination of publishing channel, queue and consuming channel. Gaps are allowed, because
+//! a message may have been refused or delivered to another consumer. Only the first receipt of a message counts, and
+//! `no-fresh-duplicate` reports a second unflagged one. A message that another channel declined (see `declined`) may
+//! arrive after newer messages.
 
 use std::collections::{BTreeMap, btree_map::Entry};
 

@@ -1,11 +1,10 @@
-//! Who owns a message, and when it is over: `no-ack-resurrection`, `single-owner`, and the first half of
+//! Tracks the owner of each message, for `no-ack-resurrection`, `single-owner` and the broker-side part of
 //! `delivery-count`.
 //!
-//! Judged from inside, in the order of each queue's log (see `tape`): messages are known by their numbers,
-//! and each assignment by the number and the count of requeues before it. A node's delivery to its client is held
-//! against the assignment that it acts on. It may come late, even after the message was taken back or settled
-//! elsewhere: then the client holds what is not its own any more. That is overlap; it is counted, and no violation.
-//! What has no assignment, or had its delivery before, is one.
+//! The checks replay each queue's log (see `applied_log`). An assignment is identified by the message number and the
+//! number of earlier requeues. Each delivery that a node sends is matched with its assignment. A delivery may be sent
+//! late, even after the message was requeued or settled elsewhere. Such an overlap is counted but allowed. A delivery
+//! without an assignment is a violation, as is a second delivery for one assignment.
 
 use std::{
     cell::LazyCell,
@@ -25,14 +24,14 @@ use crate::{
     queues::prefetch::take,
 };
 
-/// A message goes nowhere after its settle has committed.
+/// Checks that no message is assigned, requeued or delivered again after its settle has committed.
 pub(crate) fn no_ack_resurrection(ledger: &Ledger<'_>) -> Judgement {
     let found = ledger.once(Found::new);
     found.judge(ledger, found.settled, "settled messages", found.resurrected.as_ref(), None)
 }
 
-/// No message is given to a second owner before the first is done with it, and no client is sent what its channel was
-/// not given.
+/// Checks that no message is assigned to two channels at once, and that a client is sent only messages assigned to its
+/// channel.
 pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
     let found = ledger.once(Found::new);
     let overlaps = overlaps(ledger) + ledger.history.forgotten.allowed.overlaps;
@@ -41,14 +40,15 @@ pub(crate) fn single_owner(ledger: &Ledger<'_>) -> Judgement {
     found.judge(ledger, found.assigned, "assignments", found.shared.as_ref(), remark)
 }
 
-/// The queue counts each requeue, and each count is delivered once.
+/// Checks that each requeue increments the delivery count and that each count is delivered once. Returns the number of
+/// assignments, the first violation, and the reason if a log is incomplete.
 pub(crate) fn counts(ledger: &Ledger<'_>) -> (u64, Option<Witness>, Option<String>) {
     let found = ledger.once(Found::new);
     let told = found.miscounted.as_ref().map(|told| told.witness());
     (found.assigned, told, ledger.tape().broken(ledger))
 }
 
-/// What a replay of all queues found first, for each invariant.
+/// The result of replaying all queue logs: counters, and the first violation of each invariant.
 #[derive(Default)]
 struct Found {
     assigned: u64,
@@ -74,24 +74,24 @@ struct Owner {
     node: NodeId,
     channel: u64,
     since: Position,
-    /// Its node has sent the message to the client.
+    /// The position at which the owner's node sent the message to the client.
     sent: Option<Position>,
 }
 
 #[derive(Default)]
 struct Life {
-    /// Requeues so far; `None` while it is not known.
+    /// The number of requeues so far, or `None` if it is unknown.
     count: Option<u32>,
-    /// No client has seen what it is about to get back.
+    /// Whether the channel declined the message, so that the next requeue does not increment the count.
     unseen: bool,
     requeued: Option<Position>,
-    /// Its counts name no assignments: they were wrong.
+    /// Whether a wrong delivery count was found. Counts then no longer identify this message's assignments.
     miscounted: bool,
     held: Option<Owner>,
     settled: Option<Position>,
 }
 
-/// Each assignment by message and count.
+/// The owner of each assignment, keyed by message number and delivery count.
 type Assignments = BTreeMap<(u64, u32), Owner>;
 
 impl Found {
@@ -135,7 +135,7 @@ impl Found {
                 Observation::Assigned { message, .. } | Observation::Requeued { message, .. }
                     if ledger.history.forgotten.has_number(group, message) =>
                 {
-                    self.resurrected.get_or_insert_with(|| long_after(ledger, (group, message), "was there again", at));
+                    self.resurrected.get_or_insert_with(|| long_after(ledger, (group, message), "reappeared", at));
                 }
                 Observation::Assigned { message, owner, channel, count, .. } => {
                     self.assigned += 1;
@@ -163,7 +163,7 @@ impl Found {
                     }
                     if let Some(expected) = life.count.filter(|expected| *expected != count) {
                         let sentence = format!(
-                            "{} had been put back {expected} times when it was given to channel {channel} of {owner} \
+                            "{} had been requeued {expected} times when it was given to channel {channel} of {owner} \
                              at {}, with a delivery count of {count}",
                             name(),
                             ledger.clock(at)
@@ -177,7 +177,7 @@ impl Found {
                     life.held = Some(holder);
                     assignments.entry((message, count)).or_insert(holder);
                 }
-                // Nobody has had it: it is as if it had never been given away.
+                // The channel declined the message before sending it, so discard the assignment.
                 Observation::Unseen { message, .. } => {
                     let life = lives.entry(message).or_insert_with(born);
                     life.unseen = true;
@@ -189,7 +189,7 @@ impl Found {
                     let life = lives.entry(message).or_insert_with(born);
                     if let Some(settled) = life.settled {
                         let sentence = format!(
-                            "message {message} of {} was settled at {}, and put back at {}",
+                            "message {message} of {} was settled at {}, and requeued at {}",
                             ledger.group(group),
                             ledger.clock(settled),
                             ledger.clock(at)
@@ -198,7 +198,8 @@ impl Found {
                     }
                     life.held = None;
                     life.requeued = Some(at);
-                    // Of a queue that is known from a snapshot on, the first requeue of a message tells no count.
+                    // If the log is known only from a snapshot, the count stays unknown until the message is next
+                    // assigned.
                     let counts = u32::from(!std::mem::take(&mut life.unseen));
                     life.count = life.count.map(|count| count.saturating_add(counts));
                 }
@@ -216,7 +217,7 @@ impl Found {
         (lives, assignments)
     }
 
-    /// Holds what nodes sent to their clients against what the queues gave to them.
+    /// Matches the deliveries that nodes sent with the assignments in the queue logs.
     fn deliveries(&mut self, ledger: &Ledger<'_>, queues: &mut BTreeMap<GroupId, (BTreeMap<u64, Life>, Assignments)>) {
         let pairs = LazyCell::new(|| pairing::pair(ledger));
         for fact in &ledger.tape().deliveries {
@@ -228,7 +229,7 @@ impl Found {
                 continue;
             };
             if ledger.history.forgotten.has_number(group, message) {
-                // A node may be late with what it was given for a channel whose client has left.
+                // A lagging node may still send an old assignment on a channel whose client has disconnected.
                 let client = pairing::at(&pairs, node, channel, at).and_then(|(id, _)| ledger.channels.get(&id));
                 if client.is_none_or(|client| client.lost.is_none_or(|lost| lost > at)) {
                     let did = format!("{node} sent it to the client of channel {channel}");
@@ -269,8 +270,7 @@ impl Found {
                 }
                 (None, Some(settled)) => {
                     let sentence = format!(
-                        "{name} was settled at {}; {node} sent it to the client of channel {channel} at {}, which had \
-                         not been given it",
+                        "{name} was settled at {}; {node} sent it to the client of channel {channel} at {}, to which it was not assigned",
                         ledger.clock(settled),
                         ledger.clock(at)
                     );
@@ -278,7 +278,7 @@ impl Found {
                 }
                 (None, None) => {
                     let sentence = format!(
-                        "{node} sent {name} to the client of channel {channel} at {}, which had not been given it",
+                        "{node} sent {name} to the client of channel {channel} at {}, to which it was not assigned",
                         ledger.clock(at)
                     );
                     let owner = lives.get(&message).and_then(|life| life.held).map(|owner| owner.since);
@@ -290,7 +290,7 @@ impl Found {
     }
 }
 
-/// That something happened at `at` to a message which a long run has forgotten.
+/// Builds the violation for an event at `at` on a message that was already settled and pruned from the history.
 fn long_after(ledger: &Ledger<'_>, (group, message): (GroupId, u64), what: &str, at: Position) -> Told {
     let (queue, before) = (ledger.group(group), seconds(ledger.history.forgotten.until.0));
     let sentence =
@@ -298,7 +298,8 @@ fn long_after(ledger: &Ledger<'_>, (group, message): (GroupId, u64), what: &str,
     Told { sentence, events: vec![at] }
 }
 
-/// How often a client received a message that another, whose channel it did not know to be lost, had not settled.
+/// Counts how often a client received a message that another client still held unsettled, on a channel that it
+/// considered open.
 pub(crate) fn overlaps(ledger: &Ledger<'_>) -> u64 {
     let without_acks: BTreeSet<_> =
         ledger.subscriptions.iter().filter(|s| s.no_ack).map(|s| (s.channel, s.queue)).collect();

@@ -1,10 +1,11 @@
-//! `prefetch`: a consumer never holds more unsettled deliveries than it asked for (AMQP 0-9-1, `basic.qos`).
+//! `prefetch`: a consumer never holds more unsettled deliveries than its prefetch limit (AMQP 0-9-1, `basic.qos`).
 //!
-//! A delivery counts from its receipt until its settle is handed to the socket: the broker hears of the settle later,
-//! so a correct broker is always below this count's limit. What the broker took back without the client's knowing (its
-//! node was given up as lost) counts until the client settles it, for the client holds it. Answers to gets do not
-//! count. Several consumers of one queue on one channel are judged by the sum of their limits, and all of a channel by
-//! the limit that they share, if there is one. A consumer whose cancel was answered gets nothing any more.
+//! A delivery counts from its receipt until the client writes the settle to the socket. The broker receives the settle
+//! later, so a correct broker never exceeds the limit by this count. A message that the broker revoked when it declared
+//! the node lost still counts until the client settles it. Replies to `basic.get` do not count.
+//!
+//! Several consumers of one queue on one channel are checked against the sum of their limits. All consumers of a
+//! channel are checked against the shared limit, if any. A consumer must receive nothing after `cancel-ok`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +21,11 @@ const UNIT: &str = "limited deliveries";
 pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
     let mut limits: BTreeMap<(ChannelId, QueueId), u64> = BTreeMap::new();
     let mut without_acks: BTreeSet<(ChannelId, QueueId)> = BTreeSet::new();
-    // Of a limit for all consumers of a channel, the highest: the broker may hear late of a lower one.
+    // The highest shared prefetch set on each channel. A lower limit may not have reached the broker yet.
     let mut shared: BTreeMap<ChannelId, u64> = BTreeMap::new();
     let mut held: BTreeMap<ChannelId, BTreeMap<u64, usize>> = BTreeMap::new();
     let mut outstanding: BTreeMap<(ChannelId, QueueId), u64> = BTreeMap::new();
-    // Only of a simulation is it known that a channel has one consumer of a queue at most.
+    // Deliveries after a cancel are checked only in simulations, where a channel has at most one consumer per queue.
     let mut cancelled: BTreeMap<(ChannelId, QueueId), Position> = BTreeMap::new();
     let mut checked = 0;
     let mut next = 0;
@@ -90,7 +91,7 @@ pub(crate) fn prefetch(ledger: &Ledger<'_>) -> Judgement {
                     }
                 }
             }
-            // What a cancelled consumer still holds is no concern of the next one's.
+            // The unacked messages of a cancelled consumer do not count against the next consumer's limit.
             EventKind::Unsubscribed { channel, queue } => {
                 cancelled.insert((channel, queue), at);
                 limits.remove(&(channel, queue));
@@ -121,19 +122,20 @@ fn after_its_end(ledger: &Ledger<'_>, sighting: usize, ended: Position) -> Witne
     Witness { sentence, events: vec![ended, received] }
 }
 
-/// 0 is unlimited.
+/// Converts a prefetch count to a limit. A count of 0 means unlimited.
 fn limit(prefetch: u16) -> u64 {
     if prefetch == 0 { u64::MAX } else { prefetch.into() }
 }
 
-/// The index of the sighting received at `at`; sightings are in order of receipt.
+/// Returns the index of the receipt at `at` and advances the cursor `next`. Must be called for every receipt, in order.
 fn advance(ledger: &Ledger<'_>, next: &mut usize, at: usize) -> usize {
-    debug_assert_eq!(ledger.sightings[*next].received, at, "every delivery has its sighting");
+    debug_assert_eq!(ledger.sightings[*next].received, at, "every delivery has a receipt");
     *next += 1;
     *next - 1
 }
 
-/// Removes what a settle covers. Tag 0 with `multiple` is everything (AMQP 0-9-1, `basic.ack`).
+/// Removes and returns the entries of `tags` that a settle covers. Tag 0 with `multiple` covers all of them (AMQP
+/// 0-9-1, `basic.ack`).
 pub(crate) fn take<T>(tags: &mut BTreeMap<u64, T>, tag: u64, settle: Settle) -> Vec<T> {
     let multiple = match settle {
         Settle::Ack { multiple } | Settle::Nack { multiple, .. } => multiple,

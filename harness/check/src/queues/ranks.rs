@@ -1,7 +1,7 @@
-//! `priority` and `single-active-consumer`: who is served first, as the queue's log tells.
+//! `priority` and `single-active-consumer`: checks the order of assignments in each queue's log.
 //!
-//! A message goes out only when no ready one has a higher priority, or is older and has the same. And where a queue was
-//! declared to serve one consumer at a time, that one is served until it is gone; then the next one may be.
+//! A message is assigned only if no ready message has a higher priority, or is older with the same priority. A queue
+//! with a single active consumer serves only that consumer until it is detached.
 
 use std::{
     cmp::Reverse,
@@ -17,7 +17,7 @@ use crate::evidence::{
 };
 
 pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages handed out by priority";
+    const UNIT: &str = "messages delivered by priority";
     let mut checked = 0;
     let whole = |tape: &&QueueTape<'_>| tape.whole && tape.broken.is_none();
     for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| whole(tape)) {
@@ -31,7 +31,7 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
             let first = ready.line.first().filter(|(first, other, _)| (*first, *other) < (Reverse(rank), message));
             if let Some(&(Reverse(higher), other, since)) = first {
                 let sentence = format!(
-                    "{} handed out message {message}, of priority {rank}, at {}, although message {other}, of priority \
+                    "{} delivered message {message}, of priority {rank}, at {}, although message {other}, of priority \
                      {higher}, was ready since {}",
                     ledger.group(group),
                     ledger.clock(fact.at),
@@ -49,13 +49,13 @@ pub(crate) fn priority(ledger: &Ledger<'_>) -> Judgement {
 struct Ready {
     last: u64,
     ranks: BTreeMap<u64, u8>,
-    /// By priority, number, and when they became ready.
+    /// The ready messages in dispatch order: (priority, message number, position at which it became ready).
     line: BTreeSet<(Reverse<u8>, u64, Position)>,
     since: BTreeMap<u64, Position>,
 }
 
 impl Ready {
-    /// The message that was handed out, with its priority, if one was.
+    /// Applies a log effect. If it is an assignment, returns the message number and its priority.
     fn take(&mut self, ledger: &Ledger<'_>, fact: &Fact<'_>) -> Option<(u64, u8)> {
         match *fact.what {
             Observation::Ranked { message, priority, .. } => {
@@ -106,7 +106,7 @@ impl Ready {
 }
 
 pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
-    const UNIT: &str = "messages handed out to the active consumer";
+    const UNIT: &str = "messages delivered to the active consumer";
     let mut checked = 0;
     for (&group, tape) in ledger.tape().queues.iter().filter(|(_, tape)| tape.whole && tape.broken.is_none()) {
         if !ledger.rules_of(group).single_active {
@@ -124,7 +124,7 @@ pub(crate) fn single_active_consumer(ledger: &Ledger<'_>) -> Judgement {
                     if known != (owner, channel, consumer) {
                         let sentence = format!(
                             "{} served a consumer on channel {} of {} from {} on, and gave message {message} to another \
-                             one, on channel {channel} of {owner}, at {} while the first was still there",
+                             one, on channel {channel} of {owner}, at {} while the first was still attached",
                             ledger.group(group),
                             known.1,
                             known.0,

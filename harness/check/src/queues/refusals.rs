@@ -1,6 +1,7 @@
-//! Part of `confirm-protocol`, from inside: while nothing is wrong, a publish is nacked only by a queue that is full.
+//! Part of `confirm-protocol`: while no fault is active, a publish is nacked only if its queue is full.
 //!
-//! Not judged: what may have met a fault, the end of a queue, or a snapshot in place of the entry that decided it.
+//! The check needs the queue logs. It skips a publish that may have overlapped a fault, a queue delete, or a snapshot
+//! that replaced its log entry.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,8 @@ use crate::{
     queues::length::when_full,
 };
 
-/// So long after a fault a node may still not know what became of a publish, and after a queue was declared anew it may
-/// send one to the old queue, in virtual nanoseconds.
+/// How long nacks are still allowed after a fault or a redeclare, in virtual nanoseconds. In that time a node may not
+/// know the outcome of a publish, or may send it to the deleted queue.
 const AFTERMATH: u64 = 2_000_000_000;
 
 pub(crate) fn refused_in_vain(ledger: &Ledger<'_>) -> Option<Witness> {
@@ -54,7 +55,7 @@ pub(crate) fn refused_in_vain(ledger: &Ledger<'_>) -> Option<Witness> {
             || ledger.calm().disturbed(since, ledger.time(nacked).0);
         (!explained).then(|| Witness {
             sentence: format!(
-                "{} was nacked at {}, although nothing was wrong and {} had room for it",
+                "{} was nacked at {}, although no fault was active and {} was not full",
                 ledger.message(attempt.id),
                 ledger.clock(nacked),
                 ledger.queue(attempt.queue)

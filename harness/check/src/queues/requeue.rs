@@ -1,12 +1,12 @@
-//! `requeue-order`: requeued messages go back to their original position, ahead of all that came later.
+//! `requeue-order`: a requeued message returns to its original position, ahead of all later messages.
 //!
-//! From inside, exactly: each node's stream of assignments is replayed, and no message may be assigned while one with
-//! a lower number is ready. Numbers follow the log, so a lower number that is assigned later for the first time was
-//! ready too. A replay starts anew wherever a node's state comes from elsewhere (a start, a snapshot).
+//! The broker-side check is exact. It replays each node's assignments, and no message may be assigned while one with a
+//! lower number is ready. Numbers follow log order, so a lower number that is first assigned later was also ready. The
+//! replay resets when the node restarts or installs a snapshot.
 //!
-//! From the client's side, only where it can be known who takes what: while a queue has a single channel that takes
-//! from it, what that channel gave back comes back to it in order. That ends when the channel receives what it still
-//! holds: the queue has taken it back on its own, and what the channel then gives back may be nothing to the queue.
+//! The client-side check applies while only one channel consumes from a queue. Messages that this channel requeues must
+//! return to it in order. The check stops if the channel receives a message that it still holds. The queue has then
+//! revoked the channel's messages, and may ignore its later requeues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,14 +32,14 @@ pub(crate) fn requeue_order(ledger: &Ledger<'_>) -> Judgement {
     Judgement::unless(inside + outside, UNIT, witness)
 }
 
-/// One queue as one node's stream tells it, since its state was last unknown.
+/// One node's view of one queue, built from its events since its last restart or snapshot.
 #[derive(Default)]
 struct Replay {
-    /// Requeued and not assigned since, with the requeue's event.
+    /// The requeued messages that have not been assigned again, with the position of each requeue.
     ready: BTreeMap<u64, Position>,
-    /// First assignments that rose above all before: in rising order.
+    /// The first assignments whose message number exceeded all earlier ones, in ascending order.
     risen: Vec<(u64, Position)>,
-    /// Assigned after a requeue.
+    /// The messages that were assigned after a requeue.
     others: BTreeSet<u64>,
 }
 
@@ -67,15 +67,15 @@ fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                     events.dedup();
                     let sentence = if overtaken_by == at {
                         format!(
-                            "message {lower} of {} was put back at {} and still ready when message {message} was \
-                             given away at {} (seen by {node})",
+                            "message {lower} of {} was requeued at {} and still ready when message {message} was \
+                             assigned at {} (seen by {node})",
                             ledger.group(group),
                             ledger.clock(since),
                             ledger.clock(at)
                         )
                     } else {
                         format!(
-                            "a message of {} with a higher number than {message} was given away at {}, but {message} \
+                            "a message of {} with a higher number than {message} was assigned at {}, but {message} \
                              only at {} (seen by {node})",
                             ledger.group(group),
                             ledger.clock(overtaken_by),
@@ -107,8 +107,8 @@ fn replay(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
 }
 
 impl Replay {
-    /// The message that should have been assigned instead, since when it was ready, and the assignment that overtook
-    /// it.
+    /// Records an assignment. If the order is violated, returns the overtaken message, the position since which it was
+    /// ready, and the position of the overtaking assignment.
     fn assign(&mut self, message: u64, at: Position) -> Option<(u64, Position, Position)> {
         let requeued = self.ready.remove(&message).is_some();
         if let Some((&lower, &since)) = self.ready.first_key_value().filter(|(lower, _)| **lower < message) {
@@ -137,21 +137,22 @@ impl Replay {
     }
 }
 
-/// The only channel that has ever taken from a queue.
+/// The state of the only channel that has consumed from a queue.
 struct Taker {
     channel: ChannelId,
-    /// Unsettled: tag to attempt.
+    /// Maps each unsettled delivery tag to its index in [`Ledger::attempts`].
     held: BTreeMap<u64, u32>,
-    /// The attempts among them.
+    /// The attempt indices of all unsettled deliveries.
     holding: BTreeSet<u32>,
-    /// Given back and not seen since: attempt to the settle's event and its place among all given back.
+    /// The messages that were requeued and not yet redelivered. Maps the attempt index to the position and the sequence
+    /// number of the requeue.
     waiting: BTreeMap<u32, (Position, u64)>,
     given_back: u64,
     get: Option<Position>,
 }
 
 fn single_takers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
-    // `None`: more than one channel has taken from the queue.
+    // `None` disables the check for a queue, for example after a second channel has consumed from it.
     let mut takers: BTreeMap<QueueId, Option<Taker>> = BTreeMap::new();
     let mut next = 0;
     let mut checked = 0;
@@ -181,7 +182,7 @@ fn single_takers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                     return (checked, Some(witness));
                 }
             }
-            // What was given back may be gone.
+            // A purge or delete may remove the requeued messages, so stop checking this queue.
             EventKind::ChangeAsked { change: Change::DeleteQueue { queue, .. } | Change::Purge { queue }, .. } => {
                 takers.insert(queue, None);
             }
@@ -196,7 +197,8 @@ fn single_takers(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                     .filter(|t| t.as_ref().is_some_and(|t| t.channel == channel))
                     .for_each(|t| *t = None);
             }
-            // A node that got a snapshot in place of the log learns of its clients' deliveries in another way.
+            // A node that installs a snapshot learns its assignments from the snapshot, so it may deliver them in a
+            // different order.
             EventKind::Observed { observation: Observation::SnapshotInstalled { .. }, .. } => {
                 takers.values_mut().flatten().for_each(|taker| taker.waiting.clear());
             }
@@ -237,7 +239,8 @@ impl Taker {
         }
     }
 
-    /// Attempts are numbered in order of publish, so of one publishing channel the lower number comes first.
+    /// Records a delivery, and returns a witness if it overtook a requeued message. Attempts are numbered in publish
+    /// order, so within one publishing channel the lower number must arrive first.
     fn receive(
         &mut self,
         ledger: &Ledger<'_>,
@@ -251,18 +254,18 @@ impl Taker {
         let here = &ledger.attempts[attempt as usize];
         let back = self.waiting.remove(&attempt);
         let overtaken = match back {
-            // Both were given back, the earlier one no later than this one.
+            // This message was requeued. It must not overtake an older message that was requeued before it.
             Some((_, place)) => self.waiting.first_key_value().filter(|(other, (_, before))| {
                 **other < attempt && *before < place && ledger.attempts[**other as usize].channel == here.channel
             }),
-            // A get that was sent after the giving back, answered with something that was never given back.
+            // A get sent after a requeue must not return a never-delivered message ahead of the requeued one.
             None if delivery.redelivered => None,
             None => self.waiting.iter().next().filter(|(_, (since, _))| got.is_some_and(|sent| *since < sent)),
         };
         let (&other, &(since, _)) = overtaken?;
         let other = &ledger.attempts[other as usize];
         let sentence = format!(
-            "{} gave {} back at {}, and no one else takes from {}; yet it received {} first, at {}",
+            "{} requeued {} at {}, and no other channel consumes from {}; but it received {} first, at {}",
             ledger.client(self.channel),
             ledger.message(other.id),
             ledger.clock(since),

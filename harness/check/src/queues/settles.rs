@@ -1,16 +1,14 @@
-//! `settle-applied`: what a client settles its queue settles, the same way, and nothing else.
+//! `settle-applied`: a queue applies exactly the acks, nacks and rejects that clients send.
 //!
-//! Time plays no part. The settles of one channel take effect in the order in which they were sent, so one that a
-//! later one has overtaken is lost. And a queue settles a message only at its holder's word: what was sent back, or
-//! not answered at all, is not settled. Nor does it take one back from a channel that lives on, unless it gives up the
-//! channel's node. A settle that its channel did not outlive proves nothing, unless the channel was closed in peace
-//! (see [`super::unheeded`]), nor does one whose message the queue had taken back before.
+//! The check uses order, not time. The settles of a channel take effect in send order, so a settle that a later one
+//! overtakes is lost. A queue must not settle a message that its holder requeued or has not settled. It must not
+//! requeue a message from an open channel unprompted, unless it declares the channel's node lost. A settle may have no
+//! effect if the message was already requeued, or if the channel then ended without a clean close (see
+//! [`super::ignored_settles`]).
 //!
-//! What was acked before a client closed its connection in order is judged by itself (see [`super::closing`]), and so
-//! is what it committed (see [`super::commits`]).
+//! [`super::closing`] checks acks before a clean connection close. [`super::commits`] checks settles in transactions.
 //!
-//! Left out: channels that take without acks, and channels whose node does not tell which of its own they are (see
-//! `pairing`).
+//! No-ack channels are skipped, as are channels that cannot be matched with a broker channel (see `pairing`).
 
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
@@ -37,22 +35,22 @@ use crate::{
 
 const UNIT: &str = "settles";
 
-/// How an attempt ended in its queue.
+/// How the assignment of a message to a channel ended: by a settle or a requeue.
 #[derive(Clone, Copy)]
 pub(crate) struct End {
-    /// Its place among the facts of the queue's log.
+    /// The index of the settle or requeue among the effects of the queue's log.
     pub(crate) place: usize,
     pub(crate) at: Position,
     pub(crate) settled: bool,
-    /// The queue took it back because it gave up the holder's node.
+    /// Whether the queue requeued the message because it declared the holder's node lost.
     pub(crate) revoked: bool,
 }
 
-/// One tag that a client settled.
+/// A client's ack, nack or reject of one delivery tag.
 pub(crate) struct Word {
     pub(crate) tag: u64,
     pub(crate) at: Position,
-    /// Acked or refused for good; otherwise sent back.
+    /// `true` for an ack, or for a nack or reject without requeue. `false` for a requeue.
     pub(crate) final_word: bool,
 }
 
@@ -90,7 +88,7 @@ pub(crate) fn settle_applied(ledger: &Ledger<'_>) -> Judgement {
     }
 }
 
-/// A tag that is used twice lets the client settle what it does not mean.
+/// Builds the witness for a reused delivery tag, which can make the client settle the wrong message.
 fn ambiguous(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &Reused) -> Witness {
     let name = |given: Given| format!("message {} of {}", given.message, ledger.group(given.group));
     let sentence = format!(
@@ -105,7 +103,7 @@ fn ambiguous(ledger: &Ledger<'_>, channel: ChannelId, node: NodeId, reused: &Reu
     Witness { sentence, events: vec![reused.at] }
 }
 
-/// The same for a tag whose first delivery a long run has forgotten.
+/// Finds a reused delivery tag whose first use has been pruned from the history.
 fn used_long_before(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) -> Option<Witness> {
     let forgotten = &ledger.history.forgotten;
     let used = forgotten.tags.get(&channel)?;
@@ -126,7 +124,7 @@ fn used_long_before(ledger: &Ledger<'_>, channel: ChannelId, paired: &Paired) ->
     Some(Witness { sentence, events: vec![at] })
 }
 
-/// Every attempt that was given away: `None` if it is held to the end.
+/// Returns how each assignment ended. The value is `None` if the message is still assigned at the end.
 pub(crate) fn ends(ledger: &Ledger<'_>) -> Rc<BTreeMap<Given, Option<End>>> {
     ledger.once(find_ends)
 }
@@ -135,7 +133,7 @@ fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
     let mut ends = BTreeMap::new();
     for (&group, tape) in &ledger.tape().queues {
         let mut held: BTreeMap<u64, (u32, (NodeId, u64))> = BTreeMap::new();
-        // What the entry that is being read took back, from whom.
+        // The assignments that the current log entry has requeued, with their holders.
         let mut back: Vec<(Given, (NodeId, u64))> = Vec::new();
         for (place, fact) in tape.facts.iter().enumerate() {
             let (message, settled) = match *fact.what {
@@ -162,7 +160,7 @@ fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
                 }
                 Observation::Settled { message, .. } => (message, true),
                 Observation::Requeued { message, .. } => (message, false),
-                // Only what its holder rejected for good is settled by that.
+                // A dropped or dead-lettered message counts as settled by the client only if the client rejected it.
                 Observation::GivenUp { message, reason, .. } => (message, reason == Reason::Rejected),
                 _ => continue,
             };
@@ -178,7 +176,7 @@ fn find_ends(ledger: &Ledger<'_>) -> BTreeMap<Given, Option<End>> {
     ends
 }
 
-/// What each channel's client settled, in order, and the channels that take without acks.
+/// Returns the settles of each channel in send order, and the set of channels that consume in no-ack mode.
 pub(crate) fn words(ledger: &Ledger<'_>) -> (Rc<BTreeMap<ChannelId, Vec<Word>>>, BTreeSet<ChannelId>) {
     let subscribed = ledger.subscriptions.iter().filter(|subscription| subscription.no_ack);
     let asked = ledger.gets.iter().filter(|get| get.no_ack);
@@ -207,7 +205,7 @@ fn find_words(ledger: &Ledger<'_>) -> BTreeMap<ChannelId, Vec<Word>> {
     words
 }
 
-/// A settle without effect, although a later one of the same channel on the same queue had its own.
+/// Finds a settle that had no effect, although a later settle from the same channel on the same queue did.
 fn lost(
     ledger: &Ledger<'_>,
     channel: ChannelId,
@@ -216,7 +214,7 @@ fn lost(
     ends: &BTreeMap<Given, Option<End>>,
     checked: &mut u64,
 ) -> Option<Witness> {
-    // The settle that took effect first, among those sent later.
+    // For each queue, the settle that took effect first among those sent after the current one.
     let mut overtaking: BTreeMap<GroupId, (End, &Word, Given)> = BTreeMap::new();
     for word in words.iter().rev() {
         let Some(given) = paired.sent.get(&word.tag) else { continue };
@@ -224,10 +222,9 @@ fn lost(
         if let Some((later, by, other)) = overtaking.get(&given.group) {
             *checked += 1;
             if end.is_none_or(|end| end.place > later.place) {
-                let did = if word.final_word { "settled" } else { "sent back" };
+                let did = if word.final_word { "settled" } else { "requeued" };
                 let sentence = format!(
-                    "{} {did} message {} of {} on channel {} at {}; what it settled after that, message {}, was \
-                     settled at {}, but message {} still belonged to it",
+                    "{} {did} message {} of {} on channel {} at {}; its later settle of message {} was applied at {}, but message {} still belonged to it",
                     ledger.client(channel),
                     given.message,
                     ledger.group(given.group),
@@ -250,7 +247,7 @@ fn lost(
     None
 }
 
-/// A message that its queue settled, although its holder had sent it back or not answered.
+/// Finds a message that the queue settled although its holder had requeued it or had not settled it.
 fn unasked(
     ledger: &Ledger<'_>,
     channel: ChannelId,
@@ -266,11 +263,11 @@ fn unasked(
         let word = said.get(tag).filter(|word| word.at < end.at);
         let did = match word {
             Some(word) if word.final_word => continue,
-            Some(word) => format!("had sent it back at {}", ledger.clock(word.at)),
+            Some(word) => format!("had requeued it at {}", ledger.clock(word.at)),
             None => "had not settled it".to_owned(),
         };
         let sentence = format!(
-            "message {} of {} was settled at {}, but {}, which it had been given to on channel {}, {did}",
+            "message {} of {} was settled at {}, but {}, which held it on channel {}, {did}",
             given.message,
             ledger.group(given.group),
             ledger.clock(end.at),

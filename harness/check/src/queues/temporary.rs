@@ -1,8 +1,11 @@
-//! `temporary-queue`: a subscriber's queue serves it while it is there, and goes when it should.
+//! `temporary-queue`: a temporary queue serves its subscriber and is deleted at the right time.
 //!
-//! A fault may end such a queue with all that it holds. So under faults only this is asked: messages arrive in order,
-//! once, and without a gap; an exclusive queue is never open to others; and nobody waits for ever, since the owner of a
-//! lost queue is told. Away from faults nothing is refused or lost, and the queue goes neither early nor late.
+//! A fault may destroy such a queue with its messages. Under faults, only these rules apply:
+//! - messages arrive in order, once, and without gaps;
+//! - other connections can never access an exclusive queue;
+//! - the owner of a lost queue is notified, so it does not wait forever.
+//!
+//! Without faults, no message is refused or lost, and the queue is deleted neither early nor late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +25,8 @@ use crate::{
 
 const UNIT: &str = "events of temporary queues";
 
-/// How long a fault may take to show or to pass, in nanoseconds: two heartbeats of silence, and what is resent first.
+/// How long the effects of a fault may take to appear or to end, in nanoseconds. Covers two missed heartbeats plus
+/// retransmissions.
 const AFTERMATH: u64 = 15_000_000_000;
 
 pub(crate) fn temporary_queue(ledger: &Ledger<'_>, config: &CheckConfig) -> Judgement {
@@ -47,7 +51,7 @@ pub(crate) fn temporary_queue(ledger: &Ledger<'_>, config: &CheckConfig) -> Judg
                     lives.remove(&client);
                 }
             }
-            // A chaos point can have a replicated queue give up a node that no fault has touched.
+            // A chaos point can make a replicated queue declare a node lost without any fault.
             EventKind::Observed { observation: Observation::Revoked { owner, .. }, .. } => {
                 let concerned = lives.values_mut().filter(|life| life.kind.is_durable() && life.node == owner);
                 concerned.for_each(|life| life.state.revoked = true);
@@ -59,7 +63,7 @@ pub(crate) fn temporary_queue(ledger: &Ledger<'_>, config: &CheckConfig) -> Judg
     Judgement::unless(checked, UNIT, lives.values().find_map(|life| life.in_time(end, patience).err()))
 }
 
-/// One queue, from its declaration on.
+/// Tracks one temporary queue from its declaration onwards.
 struct Life<'l, 'h> {
     ledger: &'l Ledger<'h>,
     client: ClientId,
@@ -76,14 +80,15 @@ struct State {
     closed: bool,
     blocked: bool,
     revoked: bool,
-    /// The last progress.
+    /// The position at which the subscriber last made progress.
     waits_since: Position,
-    /// What was published to this queue and has not arrived.
+    /// The numbers of the messages that were published to this queue and not yet received.
     under_way: BTreeSet<u64>,
-    /// Those of them that were confirmed or returned, and where: a later message must not arrive first.
+    /// The in-flight messages that were confirmed or returned, with the position of the outcome. No later message may
+    /// arrive before them.
     owed: BTreeMap<u64, Position>,
     sent_first: Option<u64>,
-    /// The highest number that has arrived, and where.
+    /// The highest message number received, and the position of its receipt.
     received: Option<(u64, Position)>,
 }
 
@@ -119,7 +124,7 @@ impl Life<'_, '_> {
 
     fn answered(&mut self, at: Position, number: u64, outcome: PublishOutcome) -> Result<(), Witness> {
         if outcome != PublishOutcome::Confirmed && self.is_calm(at) {
-            return self.wrong(&[at], &format!("did not take message {number}, without a fault to explain it"));
+            return self.wrong(&[at], &format!("did not accept message {number}, without a fault to explain it"));
         }
         if outcome != PublishOutcome::Nacked && self.state.under_way.contains(&number) {
             self.state.owed.insert(number, at);
@@ -128,7 +133,7 @@ impl Life<'_, '_> {
     }
 
     fn received(&mut self, at: Position, number: u64, redelivered: bool) -> Result<(), Witness> {
-        // What was on its way to an earlier queue of the same name may come late.
+        // After a fault, a message sent to an earlier queue with the same name may arrive late.
         if self.kind == Kind::Exclusive && self.state.sent_first.is_none_or(|first| number < first) && !self.is_calm(at)
         {
             return Ok(());
@@ -138,7 +143,9 @@ impl Life<'_, '_> {
         self.state.waits_since = at;
         match self.state.received {
             _ if redelivered => {}
-            _ if !is_new => self.wrong(&[at], &format!("delivered message {number} again, as if it were new"))?,
+            _ if !is_new => {
+                self.wrong(&[at], &format!("delivered message {number} again without the redelivered flag"))?
+            }
             Some((last, before)) if last > number => {
                 self.wrong(&[before, at], &format!("delivered message {number} after message {last}"))?
             }
@@ -162,7 +169,7 @@ impl Life<'_, '_> {
             (Found::Open, _) if self.kind.is_exclusive() => self.wrong(&[at], "was open to another connection"),
             (Found::Locked, _) if !self.kind.is_exclusive() => self.wrong(&[at], "was locked, though not exclusive"),
             _ if !self.is_calm(at) => Ok(()),
-            (Found::Missing, None) => self.wrong(&[at], "was said to be gone while it had its consumer"),
+            (Found::Missing, None) => self.wrong(&[at], "was reported missing while it had its consumer"),
             (Found::Missing, Some(left)) if self.kind.expires() && !self.may_have_expired(left, at) => {
                 self.wrong(&[left, at], &format!("expired less than its {EXPIRES:?} after its consumer had left"))
             }
@@ -173,7 +180,7 @@ impl Life<'_, '_> {
         }
     }
 
-    /// Fails if the subscriber has been waiting for longer than `patience`, without a fault meanwhile.
+    /// Fails if the subscriber has waited for longer than `timeout` while no fault was active.
     fn in_time(&self, at: Position, patience: u64) -> Result<(), Witness> {
         let State { ready, leaving, blocked, waits_since, ref under_way, .. } = self.state;
         let (since, now) = (self.ledger.time(waits_since).0, self.ledger.time(at).0);
@@ -183,7 +190,7 @@ impl Life<'_, '_> {
             (_, Some(_), _) if self.kind == Kind::Transient => {
                 "was to be deleted and still had its consumer".to_owned()
             }
-            (_, Some(_), _) => "had lost its consumer and was not gone".to_owned(),
+            (_, Some(_), _) => "had lost its consumer and was not deleted".to_owned(),
             _ if blocked => return Ok(()),
             (true, None, Some(number)) => format!("had neither delivered message {number} nor cancelled its consumer"),
             _ => "had not answered".to_owned(),
@@ -196,13 +203,13 @@ impl Life<'_, '_> {
         self.kind.expires() && (self.ledger.history.skewed_clocks || unused >= nanos(EXPIRES))
     }
 
-    /// Whether no fault can have touched the queue up to `at`.
+    /// Returns whether no fault can have affected the queue up to `at`.
     fn is_calm(&self, at: Position) -> bool {
         let from = self.ledger.time(self.began).0.saturating_sub(AFTERMATH);
         !self.state.revoked && !self.ledger.calm().disturbed(from, self.ledger.time(at).0)
     }
 
-    /// The last of `events` shows it.
+    /// Returns an error with a witness for `problem`. The last of `events` gives the time of the violation.
     fn wrong(&self, events: &[Position], what: &str) -> Result<(), Witness> {
         let Self { ledger, client, kind, node, began, .. } = *self;
         let (who, when) = (ledger.client_index(client.0), ledger.clock(events.last().copied().unwrap_or(began)));

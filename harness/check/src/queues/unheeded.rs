@@ -1,10 +1,11 @@
-//! Settles that came to nothing without a reason, in three ways.
+//! Three checks for settles that the broker ignored.
 //!
-//! A queue takes back what a channel holds when the channel ends, or when it gives up the channel's node. From one that
-//! lives on it takes nothing but what its client sends back. What a client acked before it closed its channel in peace
-//! stays acked: the broker's answer to the close comes behind everything that was asked before. Both are parts of
-//! `settle-applied`. And a settle on a channel that lives takes effect within the bound, which begins when the broker
-//! has taken what its client published before it: a part of `liveness`.
+//! Two belong to `settle-applied`. First, a queue requeues a message only if the client requests it, the channel ends,
+//! or the channel's node is declared lost. Second, acks sent before a clean channel close are not lost, because
+//! `close-ok` follows all earlier requests.
+//!
+//! The third belongs to `liveness`: a settle on an open channel takes effect within the bound. The bound starts once
+//! the broker has accepted the client's earlier publishes.
 
 use std::{
     cell::LazyCell,
@@ -25,7 +26,8 @@ use crate::{
     queues::settles::{End, Word, ends, words},
 };
 
-/// A message that its queue took back although its holder's channel was given others afterwards.
+/// Finds a message that the queue requeued without a request, although later settles show that the holder's channel was
+/// still open.
 pub(crate) fn taken_from_the_living(
     ledger: &Ledger<'_>,
     channel: ChannelId,
@@ -34,7 +36,7 @@ pub(crate) fn taken_from_the_living(
     ends: &BTreeMap<Given, Option<End>>,
 ) -> Option<Witness> {
     let said: BTreeMap<u64, &Word> = words.iter().map(|word| (word.tag, word)).collect();
-    // The last settle of the channel in each queue: until then it held something, so it had not ended.
+    // The channel's last applied settle in each queue. The queue considered the channel open at least until then.
     let mut lived: BTreeMap<GroupId, End> = BTreeMap::new();
     for (given, end) in paired.sent.values().filter_map(|given| Some((given, (*ends.get(given)?)?))) {
         let last = lived.get(&given.group).map_or(0, |last| last.place);
@@ -48,11 +50,11 @@ pub(crate) fn taken_from_the_living(
         let later = lived.get(&given.group).filter(|last| last.place > end.place)?;
         let did = match word {
             Some(word) if !word.final_word => return None,
-            Some(word) => format!("had settled it for good at {}", ledger.clock(word.at)),
+            Some(word) => format!("had acked or discarded it at {}", ledger.clock(word.at)),
             None => "still held it".to_owned(),
         };
         let sentence = format!(
-            "message {} of {} was put back at {}, but {}, whose channel {} lived on, {did}",
+            "message {} of {} was requeued at {}, but {}, whose channel {} stayed open, {did}",
             given.message,
             ledger.group(given.group),
             ledger.clock(end.at),
@@ -64,7 +66,7 @@ pub(crate) fn taken_from_the_living(
     })
 }
 
-/// A message that was acked, and put back all the same when its client closed the channel in peace.
+/// Finds an acked message that was requeued although its client closed the channel cleanly.
 pub(crate) fn put_back_after_goodbye(
     ledger: &Ledger<'_>,
     channel: ChannelId,
@@ -83,8 +85,8 @@ pub(crate) fn put_back_after_goodbye(
         *checked += 1;
         let end = ends.get(given).copied().flatten().filter(|end| !end.settled && !end.revoked && end.at > word.at)?;
         let sentence = format!(
-            "{} settled message {} of {} at {} and closed channel {} in peace, which {} had confirmed by {}; yet the \
-             message was put back at {}",
+            "{} settled message {} of {} at {} and closed channel {} cleanly, which {} had confirmed by {}; yet the \
+             message was requeued at {}",
             ledger.client(channel),
             given.message,
             ledger.group(given.group),
@@ -98,7 +100,7 @@ pub(crate) fn put_back_after_goodbye(
     })
 }
 
-/// Whose channel it was and when it was closed, if its client closed it and nothing went wrong.
+/// Returns the client and the position of the close, if the client closed the channel cleanly.
 fn goodbye(ledger: &Ledger<'_>, channel: ChannelId) -> Option<(ClientId, Position)> {
     let channel = ledger.channels.get(&channel)?;
     let closed = channel.lost?;
@@ -108,7 +110,8 @@ fn goodbye(ledger: &Ledger<'_>, channel: ChannelId) -> Option<(ClientId, Positio
     }
 }
 
-/// How many settles had to take effect within `patience` (virtual nanoseconds), and the first that did not.
+/// Returns the number of settles that had to take effect within `timeout` (virtual nanoseconds), and a witness for the
+/// first that did not.
 pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witness>) {
     let ends = ends(ledger);
     let (all, _) = words(ledger);
@@ -133,7 +136,7 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
             let due = ledger.calm().due(ledger.time(its_turn(ledger, &ahead, channel, word.at)).0, patience);
             if due < until && is_open(due) {
                 let sentence = format!(
-                    "{} settled message {} of {} at {} on channel {}, which lived on; it took no effect within {}",
+                    "{} settled message {} of {} at {} on channel {}, which stayed open; it took no effect within {}",
                     ledger.client(channel),
                     given.message,
                     ledger.group(given.group),
@@ -149,13 +152,15 @@ pub(crate) fn unheeded(ledger: &Ledger<'_>, patience: u64) -> (u64, Option<Witne
     (checked, None)
 }
 
-/// For each client: its publishes in order, each with the last outcome of it and of those before it.
+/// Each client's publishes in order, as (position of the publish, latest outcome position of this and all earlier
+/// publishes).
 type Ahead = BTreeMap<ClientId, Vec<(Position, Position)>>;
 
 fn ahead(ledger: &Ledger<'_>) -> Ahead {
     let mut all = Ahead::new();
     for attempt in &ledger.attempts {
-        // A client that has begun to leave hears no more confirms: the outcome is unknown then, and comes last.
+        // A closing client receives no more confirms. Its pending publishes get an `Unknown` outcome, which is recorded
+        // last.
         let Some((_, ended)) = attempt.outcome.filter(|_| !attempt.letter) else { continue };
         let own = all.entry(attempt.id.publisher).or_default();
         own.push((attempt.published, own.last().map_or(0, |(_, last)| *last).max(ended)));
@@ -163,15 +168,16 @@ fn ahead(ledger: &Ledger<'_>) -> Ahead {
     all
 }
 
-/// When nothing was in front of a settle any more: a broker that holds publishes back reads nothing behind them.
+/// Returns the position at which the settle was sent and all earlier publishes of the client had an outcome. Under
+/// backpressure, the broker does not read a settle that is queued behind publishes.
 fn its_turn(ledger: &Ledger<'_>, ahead: &Ahead, channel: ChannelId, settled: Position) -> Position {
     let own = ledger.channels.get(&channel).and_then(|channel| ahead.get(&channel.client));
     let before = own.and_then(|own| own[..own.partition_point(|(published, _)| *published < settled)].last());
     before.map_or(settled, |(_, ended)| settled.max(*ended))
 }
 
-/// When each queue that was deleted had gone, with all that it held: by its own log, or, where it had no leader to ask,
-/// from the last node that had it.
+/// Returns the time at which each deleted queue was removed. This is the delete in the queue's log or, if the queue had
+/// no leader, the time at which the last node closed it.
 fn endings(ledger: &Ledger<'_>) -> BTreeMap<GroupId, u64> {
     let mut there: BTreeMap<GroupId, BTreeSet<NodeId>> = BTreeMap::new();
     let mut ended = BTreeMap::new();

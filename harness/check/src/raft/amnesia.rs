@@ -1,10 +1,11 @@
-//! Elections that were decided by a voter which had forgotten what it promised.
+//! Finds elections decided by an amnesiac voter: a node that lost fsynced data and cannot detect the loss.
 //!
-//! A node whose disk lost synced data, and does not show it, comes back as a voter that denies its votes and the log
-//! that it acknowledged. Two majorities have a node in common; if that one has forgotten, a leader can be elected
-//! without what was committed, and no broker can prevent it. It takes such a voter's vote, or its own election, before
-//! it has acknowledged again what it once had. With none of these, nothing is excused; nor is anything if the disk was
-//! empty: its node sees that (its sessions begin anew), and must not count until it is whole.
+//! Such a node restarts without votes or entries that it had acknowledged. If it is the only node in the intersection
+//! of two majorities, a leader can be elected that lacks committed entries. No broker can prevent this.
+//!
+//! Violations are excused only if the node votes for the winner, or wins itself, before it has acknowledged the lost
+//! entries again. An empty disk is no excuse. The node can detect it (its incarnation counter is reseeded) and must not
+//! count as a voter until it is restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use warren_platform::{GroupId, NodeId, Observation, RecoveredState, Term};
 
 use crate::evidence::ledger::{Ledger, Position};
 
-/// The first election that a forgetful voter decided.
+/// An election decided by a voter that had lost fsynced data without detecting it.
 pub(crate) struct Decided {
     pub(crate) group: GroupId,
     pub(crate) term: Term,
@@ -23,7 +24,7 @@ pub(crate) struct Decided {
 }
 
 pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
-    // Up to where every node has promised to hold its log, and the newest term that it has voted in.
+    // For each replica, the highest log index that it acknowledged and the latest term in which it voted.
     let mut promised: BTreeMap<(NodeId, GroupId), (u64, Term)> = BTreeMap::new();
     let mut damaged: BTreeSet<NodeId> = BTreeSet::new();
     let mut forgetful: BTreeSet<(NodeId, GroupId)> = BTreeSet::new();
@@ -35,7 +36,7 @@ pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
                 damaged.insert(*node);
                 continue;
             }
-            // A process knows what it has read until it ends.
+            // Disk damage takes effect at the next start, because a running process still has the data in memory.
             EventKind::NodeUp { node } if damaged.remove(node) => {
                 let of_node = promised.range((*node, GroupId(0))..=(*node, GroupId(u64::MAX)));
                 forgetful.extend(of_node.map(|(of, _)| *of));
@@ -65,7 +66,7 @@ pub(crate) fn decided(ledger: &Ledger<'_>) -> Option<Decided> {
                     forgetful.retain(|(of, _)| *of != node);
                 }
             }
-            // What the disk lost was nothing that counts.
+            // If the node recovered its acknowledged log and term, the lost data did not matter.
             Observation::Recovered(ref state) => {
                 let RecoveredState { group, term, snapshot, last, .. } = **state;
                 let before = promised.get(&(node, group)).copied().unwrap_or_default();

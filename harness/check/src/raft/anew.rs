@@ -1,7 +1,8 @@
-//! The part of `committed-stays` that no lost majority excuses: a group is not begun anew beside a node that has it.
+//! Part of `committed-stays`: a group is not bootstrapped again while a reachable node still has its data. The loss of
+//! a majority does not excuse this.
 //!
-//! Founders on empty disks cannot see whether their cluster is new. But a member that runs and reaches them can say so,
-//! and then the group has to stand still: what that member has is all that is left of it.
+//! Initial voters with empty disks cannot know whether the cluster is new, but a running member that reaches them can
+//! inform them. The group must then stay unavailable, because that member holds the only remaining copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,19 +14,19 @@ use crate::evidence::{
     verdict::{Judgement, Witness},
 };
 
-/// A node that began again on an empty disk.
+/// A node that restarted with an empty disk.
 struct Emptied {
     since: Position,
-    /// The groups of which it has got entries since.
+    /// The groups for which the node has received entries or a snapshot since that restart.
     filled: BTreeSet<GroupId>,
 }
 
-/// The first node that led a group with an empty log, although one with committed entries could reach it all the time
-/// since it started on its empty disk.
+/// Finds the first node that became leader with an empty log after a disk wipe, although a node with committed entries
+/// could reach it throughout.
 pub(crate) fn begun_anew(ledger: &Ledger<'_>) -> Option<Judgement> {
     let mut sessions: BTreeMap<NodeId, u64> = BTreeMap::new();
     let mut emptied: BTreeMap<NodeId, Emptied> = BTreeMap::new();
-    // Where each node last applied an entry that it still has.
+    // The position of the last `Applied` event of each replica that still has its data.
     let mut holders: BTreeMap<(GroupId, NodeId), Position> = BTreeMap::new();
     let mut elections = 0;
     for (at, event) in ledger.history.events.iter().enumerate() {
@@ -38,7 +39,7 @@ pub(crate) fn begun_anew(ledger: &Ledger<'_>) -> Option<Judgement> {
             _ => continue,
         };
         match *observation {
-            // The sessions of an empty disk begin anew.
+            // A jump in the incarnation counter means that the node started with an empty disk.
             Observation::Started { incarnation } => {
                 let before = sessions.insert(node, incarnation);
                 if before.is_some_and(|before| incarnation != before + 1) {
@@ -53,7 +54,7 @@ pub(crate) fn begun_anew(ledger: &Ledger<'_>) -> Option<Judgement> {
             Observation::BecameLeader { group, .. } if !ledger.among_gaps(at) => {
                 elections += 1;
                 let Some(empty) = emptied.get(&node).filter(|empty| !empty.filled.contains(&group)) else { continue };
-                // The fault that emptied the disk may end at the very moment of the start.
+                // Add 1 ns, because the fault that wiped the disk may end at the instant of the restart.
                 let (from, to) = (ledger.time(empty.since).0 + 1, event.at.0);
                 let is_well = |node: NodeId| !ledger.calm().harmed_node(node, from, to);
                 let mut others = holders.range((group, NodeId(0))..).take_while(|((of, _), _)| *of == group);
@@ -61,8 +62,8 @@ pub(crate) fn begun_anew(ledger: &Ledger<'_>) -> Option<Judgement> {
                     && let Some((&(_, holder), &applied)) = others.find(|((_, other), _)| is_well(*other))
                 {
                     let sentence = format!(
-                        "{node} started on an empty disk at {} and began {} anew as its leader at {}, although \
-                         {holder} had committed entries of it, ran and could reach {node} all that time",
+                        "{node} started on an empty disk at {} and bootstrapped {} again as its leader at {}, although \
+                         {holder} had committed entries of it, was running and could reach {node} all that time",
                         ledger.clock(empty.since),
                         ledger.group(group),
                         ledger.clock(at)

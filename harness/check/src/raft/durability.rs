@@ -1,9 +1,9 @@
-//! `durability`: a node that restarts, after a kill or a power loss, remembers what it had promised.
+//! `durability`: after a kill or a power loss, a node recovers all state that it had acknowledged.
 //!
-//! Promises: a vote that was sent; a log that was acknowledged to the leader; a log that the node itself counted as
-//! durable (a leader counts its own log towards the majority). What was never promised may be lost. A promise ends
-//! when the leader replaces the entries that it speaks of, and with its queue: then other members close the group too.
-//! A member that closes alone a group that goes on has forgotten it, without any restart.
+//! Acknowledged state consists of votes sent, entries acknowledged to the leader, and entries that the node reported as
+//! durable (a leader counts its own log towards the majority). Other state may be lost. The requirement ends when a
+//! leader overwrites the entries, or when the queue is deleted and the other members close the group too. If only one
+//! member closes a group that stays active, it has lost that state even without a restart.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,24 +20,25 @@ use crate::{
 
 const UNIT: &str = "acknowledgements of restarted nodes";
 
-/// What one node has promised for one group, with the event of each promise.
+/// The state that one node has acknowledged for one group and must recover after a restart. Each value includes the
+/// position of the acknowledgement.
 #[derive(Default)]
 struct Promises {
     vote: Option<(Term, NodeId, Position)>,
-    /// The log up to this index.
+    /// The highest log index that the node acknowledged or reported as durable.
     log: Option<(u64, Position)>,
-    /// The latest term in which something was acknowledged.
+    /// The latest term in which the node acknowledged an append.
     term: Option<(Term, Position)>,
-    /// Entries that were appended and are not known to be durable: index, and whether others were replaced by it. A
-    /// node writes in order, so what it counts as durable is the oldest of them.
+    /// The appended entries that are not yet known to be durable, as (index, whether it overwrote other entries). A
+    /// node writes in order, so `Persisted` refers to the oldest entry with that index.
     unwritten: VecDeque<(u64, bool)>,
-    /// How many of them replaced others.
+    /// The number of entries in `unsynced` that overwrote other entries.
     replacing: usize,
-    /// The node's process has ended, and no new one has told yet what it recovered.
+    /// Whether the process has exited and the next process has not yet reported its recovered state.
     restarted: bool,
 }
 
-/// What recovery found.
+/// The Raft state that a node recovered from its disk.
 struct Found {
     term: Term,
     vote: Option<NodeId>,
@@ -58,7 +59,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
                 }
                 continue;
             }
-            // Promises are not expected to outlive their disk.
+            // A node is not required to recover data that a fault destroyed.
             EventKind::SyncedDataLost { node } => {
                 promises.retain(|(of, _), _| of != node);
                 continue;
@@ -74,7 +75,8 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
                 checked += made.count();
                 let mut term_at = |index| logs.of(node, group).get(index).map(|entry| entry.term);
                 let mut known = made.log.and_then(|(index, _)| term_at(index));
-                // A leader's snapshot may have come to the disk although the process ended before it could say so.
+                // A snapshot from the leader may have reached the disk even though the process exited before reporting
+                // it.
                 if term_at(snapshot.0.0).is_some_and(|own| own != snapshot.1.0) && last == snapshot {
                     made.release(snapshot.0.0);
                     known = None;
@@ -103,7 +105,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
             | Observation::Appended { group, .. } => {
                 let made = promises.entry((node, group)).or_default();
                 let forgotten = made.restarted.then(|| made.first()).flatten();
-                // It had promised nothing: whatever it promises from now on, it promises in this life.
+                // The node is active in the group again, so later acknowledgements belong to the current process.
                 made.restarted = false;
                 forgotten.map(|promised| tell(ledger, node, group, "everything about the group", promised, at))
             }
@@ -129,7 +131,7 @@ pub(crate) fn durability(ledger: &Ledger<'_>) -> Judgement {
     Judgement::holds(checked, UNIT)
 }
 
-/// Whether anybody goes on with the group after `at`.
+/// Returns whether the group commits an entry or elects a leader after `at`.
 fn lives_on(ledger: &Ledger<'_>, group: GroupId, at: Position) -> bool {
     let goes_on = |observation: &Observation| match *observation {
         Observation::Committed { group: of, .. } | Observation::BecameLeader { group: of, .. } => of == group,
@@ -150,8 +152,8 @@ fn group_of_promise(observation: &Observation) -> Option<GroupId> {
 }
 
 impl Promises {
-    /// `replaces`: the observation is of entries or a snapshot that replaced what the log had. `last`: where the log
-    /// ends now.
+    /// Updates the acknowledged state from an observation. `replaces` is true if an append or snapshot overwrote
+    /// existing entries. `last` is the last index of the log afterwards.
     fn observe(&mut self, observation: &Observation, replaces: bool, last: u64, at: Position) {
         match *observation {
             Observation::VoteGranted { term, candidate, .. } => self.vote = Some((term, candidate, at)),
@@ -173,14 +175,16 @@ impl Promises {
                 self.replacing += usize::from(replaces);
                 self.release(index.0.saturating_sub(1));
             }
-            // A snapshot of the node's own log replaces nothing: it is told of at each start.
+            // A node also reports its local snapshot at each start. That snapshot overwrites no entries.
             Observation::SnapshotInstalled { index, .. } if replaces && !self.restarted => self.release(index.0),
             _ => {}
         }
     }
 
-    /// What was replaced while it was being written is no longer part of the log, and what replaced it is not durable
-    /// yet.
+    /// Records that the log must survive up to `index`.
+    ///
+    /// The index is capped below any pending overwrite, because the old entries are no longer in the log and the new
+    /// entries are not yet durable.
     fn hold(&mut self, index: u64, at: Position) {
         let mut index = index;
         if self.replacing > 0 {
@@ -202,13 +206,14 @@ impl Promises {
         u64::from(self.vote.is_some()) + u64::from(self.log.is_some()) + u64::from(self.term.is_some())
     }
 
-    /// Any promise, for a witness.
+    /// Returns the position of any one acknowledgement, for use in a witness.
     fn first(&self) -> Option<Position> {
         let vote = self.vote.map(|(.., at)| at);
         vote.or(self.log.filter(|(index, _)| *index > 0).map(|(_, at)| at)).or(self.term.map(|(_, at)| at))
     }
 
-    /// What was forgotten, and the event that had promised it. `known`: the term of the last entry that was promised.
+    /// Returns a description of acknowledged state that is missing from `found`, and the position of the
+    /// acknowledgement. `acked_term` is the term of the last acknowledged entry.
     fn broken(&self, found: &Found, known: Option<u64>) -> Option<(String, Position)> {
         if let Some((term, candidate, at)) = self.vote {
             let kept = found.term > term || (found.term == term && found.vote == Some(candidate));
@@ -223,7 +228,8 @@ impl Promises {
         if found.last.0.0 < index {
             return Some((format!("its log beyond {} (acknowledged up to {index})", found.last.0.0), at));
         }
-        // In an election such a log counts as older than the one that was promised.
+        // The recovered log is longer but ends in an older term, so in an election it is less up to date than the
+        // acknowledged log.
         if found.last.0.0 > index && known.is_some_and(|term| found.last.1.0 < term) {
             let (last, term) = (found.last.0.0, found.last.1.0);
             return Some((format!("that entry {index} had replaced those of term {term}, which go up to {last}"), at));

@@ -1,9 +1,9 @@
-//! Half of `log-matching`, from the followers' side: in a term, a node takes entries from that term's leader only.
+//! The follower side of `log-matching`: a node accepts entries only from the leader of its current term.
 //!
-//! What it takes of earlier terms was in the leader's log when the term began; anything else came from a leader that
-//! is none any more. A node counts as being in a term once that is on its disk and it has not moved on since: what it
-//! appends then, it was sent in that term. See Ongaro and Ousterhout, "In Search of an Understandable Consensus
-//! Algorithm", 5.1: a server refuses requests with a stale term.
+//! An appended entry from an earlier term must have been in that leader's log when the term began. Otherwise it came
+//! from a deposed leader. The check applies once the node's current term is durable, because any entry appended after
+//! that was sent in that term. See Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", 5.1: a
+//! server rejects requests with a stale term.
 
 use std::collections::BTreeMap;
 
@@ -18,21 +18,22 @@ use crate::{
     raft::logs::{Entry, Log, Logs},
 };
 
-/// The term a node is in, and the one that its disk has.
+/// A node's current term, and the term stored on its disk.
 #[derive(Clone, Copy, Default)]
 struct Stand {
     entered: u64,
     durable: u64,
 }
 
-/// A leader's log when its term began: its own first entry comes right after.
+/// A leader and its log at the start of its term, just before its first append.
 struct Reign {
     node: NodeId,
     log: Log,
     began: Position,
 }
 
-/// Entries of earlier terms that were held against their leader's log, and the first that is not in it.
+/// Checks appended entries from earlier terms against the current leader's log. Returns the number checked and the
+/// first mismatch.
 pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     let mut logs = Logs::default();
     let mut stands: BTreeMap<(NodeId, GroupId), Stand> = BTreeMap::new();
@@ -57,7 +58,7 @@ pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
                 stands.entry((node, group)).or_default().durable = term.0;
             }
             Observation::Appended { group, index, term, hash } => {
-                // Nobody has an entry of a term before its leader.
+                // The first node to append an entry of a term is that term's leader.
                 reigns.entry((group, term.0)).or_insert_with(|| {
                     let mut log = logs.of(node, group).clone();
                     log.cut(index.0.saturating_sub(1));
@@ -88,7 +89,7 @@ pub(crate) fn stale_appends(ledger: &Ledger<'_>) -> (u64, Option<Witness>) {
     (checked, None)
 }
 
-/// Why the leader cannot have sent the entry, if so.
+/// Returns the reason why the leader cannot have sent the entry, if any.
 fn fault(reign: Option<&Reign>, index: u64, entry: Entry) -> Option<String> {
     let Some(Reign { node, log, .. }) = reign else {
         return Some("that term had no leader".to_owned());
@@ -97,5 +98,5 @@ fn fault(reign: Option<&Reign>, index: u64, entry: Entry) -> Option<String> {
         return Some(format!("the log of {node}, its leader, ended at {} when the term began", log.last()));
     }
     let other = log.get(index).filter(|other| *other != entry)?;
-    Some(format!("the log of {node}, its leader, had another there, of term {}", other.term))
+    Some(format!("the log of {node}, its leader, had a different entry there, of term {}", other.term))
 }

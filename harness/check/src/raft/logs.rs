@@ -1,10 +1,10 @@
-//! Each node's log of each group, rebuilt from what the node told.
+//! Reconstructs each node's Raft log for each group from the node's observations.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use warren_platform::{GroupId, NodeId, Observation};
 
-/// What identifies a log entry besides its index: the term, and a hash of the contents.
+/// The term and content hash of a log entry. Together with the index, they identify the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) term: u64,
@@ -15,18 +15,19 @@ pub(crate) struct Entry {
 #[derive(Clone, Default)]
 pub(crate) struct Log {
     base: u64,
-    /// `None`: recovered by the node, but never seen being appended.
+    /// The entries after `base`. An entry is `None` if the node recovered it but the history does not show its append.
     entries: VecDeque<Option<Entry>>,
-    /// Entries up to here were the same at some earlier look and have not been replaced since.
+    /// The entries up to this index have been verified against the committed entries and not overwritten since.
     pub(crate) verified: u64,
-    /// A snapshot was told of after entries beyond it; whether they came after it, the next append will tell.
+    /// Whether the end of the log is unknown, because a snapshot was reported after entries beyond its index. The next
+    /// append shows whether those entries were kept.
     doubtful: bool,
-    /// From here on, others were replaced, which is not durable yet: a power loss may bring them back.
+    /// The first index of an overwrite that is not yet durable. A power loss may restore the old entries.
     replaced_from: Option<u64>,
 }
 
 impl Log {
-    /// The log starts after this index.
+    /// Returns the index just before the first entry of the log.
     pub(crate) fn base(&self) -> u64 {
         self.base
     }
@@ -40,13 +41,13 @@ impl Log {
         self.entries.get(usize::try_from(offset).ok()?).copied().flatten()
     }
 
-    /// Whether the log certainly ends before `index`.
+    /// Returns whether the log definitely ends before `index`.
     pub(crate) fn ends_before(&self, index: u64) -> bool {
         !self.doubtful && index > self.last()
     }
 
-    /// Whether a snapshot at `index` is one of this very log: Raft installs one from elsewhere only if the log does
-    /// not contain its last entry.
+    /// Returns whether the log contains, or has compacted, the entry with this index and term. If so, a snapshot at
+    /// `index` is local, because Raft installs a leader's snapshot only when the log lacks its last entry.
     pub(crate) fn contains(&self, index: u64, term: u64) -> bool {
         index <= self.base || self.get(index).is_some_and(|entry| entry.term == term)
     }
@@ -68,13 +69,13 @@ impl Log {
         self.replaced_from = self.replaced_from.filter(|from| last < *from);
     }
 
-    /// Keeps the entries up to `last`.
+    /// Removes the entries after `last`.
     pub(crate) fn cut(&mut self, last: u64) {
         self.entries.truncate(usize::try_from(last.saturating_sub(self.base)).unwrap_or(usize::MAX));
         self.verified = self.verified.min(last);
     }
 
-    /// The log is empty and starts after `base`.
+    /// Clears the log, so that the next entry has index `base + 1`.
     fn restart(&mut self, base: u64) {
         self.base = base;
         self.entries.clear();
@@ -93,7 +94,8 @@ impl Log {
         self.base = self.base.max(index);
     }
 
-    /// A node tells of a snapshot when it is durable; it may have appended beyond it before.
+    /// Applies a snapshot. A node reports a snapshot only once it is durable, so it may already have appended later
+    /// entries.
     fn install(&mut self, index: u64, term: u64) {
         if self.contains(index, term) {
             self.compact(index);
@@ -112,7 +114,7 @@ impl Log {
             self.restart(last);
         }
         self.cut(last);
-        // Far more than any run appends: the node speaks of a log that this history knows nothing of.
+        // No run appends this many entries. A larger gap means that the recovered log is unrelated to this history.
         const UNKNOWN_MAX: u64 = 1 << 20;
         if last - self.last() > UNKNOWN_MAX {
             self.restart(last);
@@ -120,7 +122,7 @@ impl Log {
         while self.last() < last {
             self.entries.push_back(None);
         }
-        // What was there before is back, or some of it.
+        // The overwrite was not durable and some old entries may be back, so mark the range as unknown.
         if let Some(from) = replaced_from {
             let known = usize::try_from(from.saturating_sub(self.base + 1)).unwrap_or(usize::MAX);
             self.entries.iter_mut().skip(known).for_each(|entry| *entry = None);
@@ -143,12 +145,12 @@ impl Logs {
         self.logs.iter().map(|((_, group), log)| (*group, log))
     }
 
-    /// All logs of `node`.
+    /// Returns all logs of `node`.
     pub(crate) fn of_node(&self, node: NodeId) -> impl Iterator<Item = (GroupId, &Log)> {
         self.logs.range((node, GroupId(0))..=(node, GroupId(u64::MAX))).map(|((_, group), log)| (*group, log))
     }
 
-    /// Takes in what `node` told about its logs.
+    /// Updates the logs of `node` from one of its observations.
     pub(crate) fn observe(&mut self, node: NodeId, observation: &Observation) {
         match *observation {
             Observation::Appended { group, index, term, hash } => {

@@ -1,4 +1,4 @@
-//! What the replicas' logs must show: elections, quorums, what a restart keeps.
+//! Checkers for Raft safety: elections, quorums, log consistency and durability across restarts.
 
 pub(crate) mod amnesia;
 pub(crate) mod anew;

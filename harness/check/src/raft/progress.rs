@@ -1,4 +1,4 @@
-//! What Raft's bookkeeping promises: `log-matching` and `monotonic`.
+//! Checks the consistency of Raft logs and counters: `log-matching` and `monotonic`.
 //!
 //! See Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", figure 3: log matching.
 
@@ -15,10 +15,10 @@ use crate::{
     raft::{leadership::stale_appends, logs::Logs},
 };
 
-/// Entries of the same index and term are the same, and follow the same.
+/// Checks that entries with the same index and term have the same contents and the same predecessors.
 ///
-/// It is enough to compare each entry and the term of the one before it: by induction everything before is the same
-/// too. What a node had neither synced nor acknowledged when its process ended, and did not find again, was in no log.
+/// By induction, it is enough to compare each entry and the term of the previous entry. An entry is ignored if the node
+/// lost it in a crash before fsyncing or acknowledging it.
 pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "comparisons of entries";
     let mut logs = Logs::default();
@@ -79,27 +79,27 @@ pub(crate) fn log_matching(ledger: &Ledger<'_>) -> Judgement {
     Judgement::unless(checked + held_against, UNIT, witness)
 }
 
-/// An entry, by group, index and term, that some log has or had.
+/// An entry that has appeared in some node's log.
 struct Known {
     hash: u64,
-    /// The term of the entry before, once some log told it.
+    /// The term of the previous entry, once known, with the node and position that reported it.
     before: Option<(u64, NodeId, Position)>,
     node: NodeId,
     at: Position,
-    /// Whose logs told of it.
+    /// The nodes that appended this entry.
     holders: Vec<NodeId>,
 }
 
 type Entries = BTreeMap<(GroupId, u64, u64), Known>;
 
-/// What kills and power losses take from logs before anything rests on it.
+/// Tracks entries that are lost in a kill or power loss before they were fsynced or acknowledged.
 #[derive(Default)]
 struct Unsynced {
-    /// Up to where each log is synced or acknowledged.
+    /// The highest fsynced or acknowledged index of each log.
     kept: BTreeMap<(NodeId, GroupId), u64>,
-    /// Nodes that went down and have not told yet what they found.
+    /// Nodes that went down and have not finished reporting their recovered state.
     dark: BTreeSet<NodeId>,
-    /// What they found so far: the last index of each group's log.
+    /// The last index of each log that a restarting node has recovered so far.
     found: BTreeMap<(NodeId, GroupId), u64>,
 }
 
@@ -118,7 +118,7 @@ impl Unsynced {
                 Observation::Recovered(ref state) if self.dark.contains(node) => {
                     self.found.insert((*node, state.group), state.last.max(state.snapshot).0.0);
                 }
-                // By now it has told of everything that it found.
+                // A node reports `Started` after it has reported all recovered groups.
                 Observation::Started { .. } if self.dark.remove(node) => self.forget(*node, known),
                 _ => {}
             },
@@ -140,19 +140,21 @@ impl Unsynced {
     }
 }
 
-/// One node's view of one group.
+/// The term, commit index and applied index of one group on one node.
 #[derive(Default)]
 struct Progress {
     term: Option<(u64, Position)>,
     commit: Option<(u64, Position)>,
     applied: Option<(u64, Position)>,
-    /// On its disk, as far as it believes.
+    /// The latest term that the node reported as written to its disk.
     durable_term: Option<(u64, Position)>,
     durable_commit: Option<(u64, Position)>,
 }
 
-/// A node's term, commit index and applied index only rise while it runs, and it applies entry after entry. After a
-/// restart, term and commit index are not below what its disk had; what it applied it may apply again.
+/// Checks that a running node's term, commit index and applied index never decrease, and that it applies entries
+/// without gaps.
+///
+/// After a restart, the term and commit index must not be below their durable values. Entries may be applied again.
 pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "steps";
     let mut all = Nodes::new();
@@ -166,7 +168,7 @@ pub(crate) fn monotonic(ledger: &Ledger<'_>) -> Judgement {
                 }
                 continue;
             }
-            // It is known to have forgotten.
+            // A fault destroyed the node's data, so its counters may go backwards.
             EventKind::SyncedDataLost { node } => {
                 all.retain(|(of, _), _| of != node);
                 continue;
@@ -205,14 +207,15 @@ impl Progress {
     }
 }
 
-/// Moves `of` to `to`, which must be at least `least` more.
+/// Sets `counter` to `to`. Returns a regression if it did not increase by at least `step_min`.
 fn advance(of: &mut Option<(u64, Position)>, what: &'static str, to: u64, least: u64, at: Position) -> Option<Fall> {
     let fall = of.filter(|(from, _)| to < from + least).map(|(from, since)| Fall { what, from, since, to });
     *of = Some((to, at));
     fall
 }
 
-/// Takes in an observation, if it is of a group's progress.
+/// Updates a replica's counters from an observation. Returns the group and any regression, or `None` if the observation
+/// is not about progress.
 fn step<'a>(
     all: &'a mut Nodes,
     node: NodeId,

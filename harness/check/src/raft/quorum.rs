@@ -1,11 +1,12 @@
-//! `quorum`: who decides, and whether enough of them did.
+//! `quorum`: commits have a majority, and membership changes are safe.
 //!
-//! Each node counts by the members that it told of last. When a commit index is heard of that no node had reached
-//! before, a majority of the voters that this node counts by must have the entry in their logs (Ongaro and Ousterhout,
-//! "In Search of an Understandable Consensus Algorithm", 5.3). Replicas that count by the members of one index count
-//! by the same ones. A leader begins no change of members while its log holds one that it has not applied: then two
-//! majorities need not meet (Ongaro, "Consensus: Bridging Theory and Practice", 4.1). An operator who is told that a
-//! node votes, or no longer does, is told the truth: some member counts by that, or did since it was asked for.
+//! Each node is checked against the membership that it last reported:
+//! - When a node is the first to reach a commit index, a majority of its voters has that entry (Ongaro and Ousterhout,
+//!   "In Search of an Understandable Consensus Algorithm", 5.3).
+//! - All replicas report the same membership for the same index.
+//! - A leader starts no membership change while its log holds an unapplied one. Otherwise two majorities might not
+//!   intersect (Ongaro, "Consensus: Bridging Theory and Practice", 4.1).
+//! - If an operator's voter change is confirmed, some member uses that membership or has used it since the request.
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry as Slot};
 
@@ -20,37 +21,38 @@ use crate::{
     raft::logs::Logs,
 };
 
-const UNIT: &str = "steps of commit indexes and members";
+const UNIT: &str = "commits and membership changes";
 
-/// Voters and learners, as one node told of them.
+/// The voters and the learners, as reported by one node.
 type Members<'h> = [&'h [NodeId]; 2];
 
-/// So long after a queue was deleted and declared again, an operator may still hear of the one before, in virtual
-/// nanoseconds.
+/// How long after a queue is deleted and redeclared an operator may still receive a reply about the old queue, in
+/// virtual nanoseconds.
 const ANSWER_MAX: u64 = 10_000_000_000;
 
 #[derive(Default)]
 struct Quorum<'h> {
     logs: Logs,
-    /// By whom each node counts, and since when.
+    /// The voters that each replica currently uses, and the position at which it reported them.
     counted: BTreeMap<(NodeId, GroupId), (&'h [NodeId], Position)>,
-    /// All voters that members of a group have ever counted by, in order of time.
+    /// Every set of voters that any member of a group has reported, in time order.
     voters: BTreeMap<GroupId, Vec<(Position, &'h [NodeId])>>,
-    /// The members from an index on, who told of them first, and when.
+    /// The membership at each group and log index, with the node and position of its first report.
     agreed: BTreeMap<(GroupId, u64), (Members<'h>, NodeId, Position)>,
     committed: BTreeMap<GroupId, u64>,
-    /// Groups that somebody has closed: if the queue was deleted, its logs are gone.
+    /// Groups that some node has closed. If the queue was deleted, its logs no longer exist.
     closed: BTreeSet<GroupId>,
     applied: BTreeMap<(NodeId, GroupId), u64>,
-    /// Changes of members by index and term, and when a leader began them.
+    /// The position at which a leader started each membership change, keyed by group, then by index and term.
     begun: BTreeMap<GroupId, BTreeMap<(u64, u64), Position>>,
-    /// Nodes whose disk lost what it had synced, and that have not read it since.
+    /// Nodes that lost fsynced data and have not restarted since.
     damaged: BTreeSet<NodeId>,
-    /// Up to where a node once had a log that its disk may have forgotten: its leader may count by what it heard then.
+    /// The last log index of each replica before it lost data. The leader may still count acknowledgements up to that
+    /// index.
     forgotten: BTreeMap<(NodeId, GroupId), u64>,
     /// The latest group of each queue.
     groups: BTreeMap<&'h str, GroupId>,
-    /// When a queue was there anew, after it had been deleted.
+    /// The position at which each queue was last redeclared after a delete.
     renewed: BTreeMap<&'h str, Position>,
     checked: u64,
 }
@@ -64,7 +66,7 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
                 quorum.damaged.insert(*node);
                 continue;
             }
-            // A process knows what it has read until it ends.
+            // Disk damage takes effect at the next start, because a running process still has the data in memory.
             EventKind::NodeUp { node } => {
                 quorum.start(*node);
                 continue;
@@ -85,7 +87,8 @@ pub(crate) fn quorum(ledger: &Ledger<'_>) -> Judgement {
     Judgement::holds(quorum.checked, UNIT)
 }
 
-/// When the operator was sent off who has the answer at `at`: the step ends with it, and comes next in the history.
+/// Returns the start of the operator action whose reply is at `at`. The action is identified by its `FaultEnded` event,
+/// which directly follows the reply.
 fn asked(ledger: &Ledger<'_>, at: Position) -> Position {
     let events = &ledger.history.events;
     let Some(EventKind::FaultEnded { fault }) = events.get(at + 1).map(|event| &event.kind) else { return at };
@@ -141,7 +144,7 @@ impl<'h> Quorum<'h> {
         }
     }
 
-    /// Whether anybody counts as an operator was told.
+    /// Returns a witness if no member has applied a voter change that was confirmed to the operator.
     fn confirm_voter(
         &mut self,
         ledger: &Ledger<'h>,
@@ -150,14 +153,14 @@ impl<'h> Quorum<'h> {
         at: Position,
     ) -> Option<Witness> {
         let group = *self.groups.get(queue)?;
-        // The answer may be of the queue that had the name before.
+        // The reply may refer to an earlier queue with the same name.
         let renewed = self.renewed.get(queue).map(|renewed| ledger.time(at).0 - ledger.time(*renewed).0);
         if self.closed.contains(&group) && ledger.is_deleted(group) || renewed.is_some_and(|since| since < ANSWER_MAX) {
             return None;
         }
         self.checked += 1;
         let now = self.counted.iter().filter(|((_, of), _)| *of == group).map(|(_, (voters, _))| *voters);
-        // The answer may have been on its way while another operator changed the same again.
+        // Another operator may have reversed the change while the reply was in transit.
         let asked = asked(ledger, at);
         let since = self.voters.get(&group).into_iter().flatten().rev();
         let since = since.take_while(|(told, _)| *told > asked).map(|(_, voters)| *voters);
@@ -166,7 +169,7 @@ impl<'h> Quorum<'h> {
         }
         let state = if votes { "votes" } else { "no longer votes" };
         let sentence = format!(
-            "an operator had the answer at {} that {node} {state} in {queue}, but no member counts by that",
+            "an operator received confirmation at {} that {node} {state} in {queue}, but no member has applied that change",
             ledger.clock(at)
         );
         Some(Witness { sentence, events: vec![at] })
@@ -195,7 +198,7 @@ impl<'h> Quorum<'h> {
         let told =
             |[voters, learners]: [&[NodeId]; 2]| format!("voters {}, learners {}", nodes(voters), nodes(learners));
         let sentence = format!(
-            "from entry {} of {} on {first} counted by {} at {}, but {node} by {} at {}",
+            "for entry {} of {}, {first} reported {} at {}, but {node} reported {} at {}",
             from.1,
             ledger.group(from.0),
             told(expected),
@@ -224,7 +227,8 @@ impl<'h> Quorum<'h> {
         }
         *highest = index;
         self.checked += 1;
-        // A log that this history does not know for certain may have it; one that its disk forgot may have had it.
+        // A voter counts as having the entry if its log is not fully known, or if it may have had the entry before
+        // losing data.
         let lacks = |voter: &&NodeId| {
             let had = self.forgotten.get(&(**voter, group)).is_some_and(|had| index <= *had);
             let log = self.logs.of(**voter, group);
@@ -256,14 +260,15 @@ impl<'h> Quorum<'h> {
         let applied = self.applied.get(&(node, group)).copied().unwrap_or(0);
         let begun = self.begun.entry(group).or_default();
         let log = self.logs.of(node, group);
-        // A leader tells of its change before it tells that the entry joined its log.
+        // A leader reports `ChangeBegan` before `Appended`, so a change of the current term counts even if it is not
+        // yet in the log.
         let pending = begun
             .range((applied + 1, 0)..(index, 0))
             .find(|((earlier, of), _)| *of == term || log.get(*earlier).is_some_and(|entry| entry.term == *of));
         self.checked += 1;
         let witness = pending.map(|(&(earlier, _), &since)| Witness {
             sentence: format!(
-                "{node} began a change of the members of {} (entry {index}) at {}, while another one (entry {earlier}, \
+                "{node} began a membership change of {} (entry {index}) at {}, while another one (entry {earlier}, \
                  begun at {}) was in its log and not applied",
                 ledger.group(group),
                 ledger.clock(at),

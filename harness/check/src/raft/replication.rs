@@ -1,4 +1,5 @@
-//! What Raft promises, seen from inside: `one-leader-per-term`, `committed-stays`, `replica-agreement`.
+//! Checks Raft's safety properties on broker-internal events: `one-leader-per-term`, `committed-stays` and
+//! `replica-agreement`.
 //!
 //! See Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", figure 3: election safety, leader
 //! completeness, state machine safety.
@@ -16,8 +17,10 @@ use crate::{
     raft::logs::{Entry, Logs},
 };
 
-/// No two nodes lead one group in one term. A cluster that founders on empty disks begin counts its terms anew; whether
-/// they might begin one is for [`super::anew`] to say.
+/// Checks that no two nodes lead a group in the same term.
+///
+/// Terms restart if all initial voters lose their disks and bootstrap a new cluster. [`super::rebootstrap`] checks
+/// whether that was allowed.
 pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "terms with a leader";
     let mut leaders: BTreeMap<(usize, GroupId, u64), (NodeId, Position)> = BTreeMap::new();
@@ -47,7 +50,7 @@ pub(crate) fn one_leader_per_term(ledger: &Ledger<'_>) -> Judgement {
     Judgement::holds(leaders.len() as u64, UNIT)
 }
 
-/// The votes of a term, and the crashes of voters in between.
+/// Returns the positions of the votes in a term, and of the voters' crashes between the first vote and `until`.
 fn votes(ledger: &Ledger<'_>, group: GroupId, term: u64, until: Position) -> Vec<Position> {
     let mut events: Vec<Position> = Vec::new();
     let mut voters = Vec::new();
@@ -68,8 +71,8 @@ struct Fact {
     entry: Entry,
     at: Position,
     node: NodeId,
-    /// The highest term that any leader of the group had reached by then: the entry was committed in that term or an
-    /// earlier one.
+    /// The highest term of any leader of the group when the commit was reported. The entry was committed in this term
+    /// or earlier.
     term_max: u64,
 }
 
@@ -80,10 +83,10 @@ struct Facts {
     checked: u64,
 }
 
-/// Once committed, an entry is never another, and every later leader has it.
+/// Checks that a committed entry never changes and that every later leader has it.
 ///
-/// "Later" is by term, not by time: a node may find out late that it was elected in an old term. So a new leader is
-/// held only to what was committed before any leader had reached its term.
+/// "Later" refers to terms, not time, because a node may learn late that it won an old term. A new leader therefore
+/// needs only the entries committed before any leader had reached its term.
 pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "committed entries";
     let mut logs = Logs::default();
@@ -94,8 +97,8 @@ pub(crate) fn committed_stays(ledger: &Ledger<'_>) -> Judgement {
         let witness = match *observation {
             Observation::Committed { group, index, term } => {
                 let log = logs.of(node, group);
-                // A leader's snapshot raises the commit index before it takes the place of the log: what the node
-                // still has then is not what is committed.
+                // A snapshot from the leader raises the commit index before it replaces the log. Until then, the local
+                // entries may differ from the committed ones.
                 if log.get(index.0).is_none_or(|last| last.term != term.0) {
                     continue;
                 }
@@ -181,7 +184,7 @@ impl Facts {
             if missing || log.get(index).is_some_and(|entry| entry != fact.entry) {
                 let how = if missing { "without it" } else { "with another entry in its place" };
                 let sentence = format!(
-                    "entry {index} of {} was committed at {} as {} knew; {node} became leader in term {term} at {} {how}",
+                    "entry {index} of {} was committed at {} according to {}; {node} became leader in term {term} at {} {how}",
                     ledger.group(group),
                     ledger.clock(fact.at),
                     fact.node,
@@ -198,8 +201,8 @@ impl Facts {
     }
 }
 
-/// Since when nodes have had no state for a group: they knew that its queue was deleted, and had not closed the group
-/// yet.
+/// Returns the position at which each node learned that a queue was deleted. From then until it closes the group, the
+/// node has no queue state to compare.
 fn without_queue(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, GroupId), Position> {
     let mut without = BTreeMap::new();
     let mut metadata: BTreeMap<NodeId, Position> = BTreeMap::new();
@@ -218,7 +221,7 @@ fn without_queue(ledger: &Ledger<'_>) -> BTreeMap<(NodeId, GroupId), Position> {
     without
 }
 
-/// Replicas that have applied the log up to the same index have the same state.
+/// Checks that replicas that have applied the log up to the same index have the same state.
 pub(crate) fn replica_agreement(ledger: &Ledger<'_>) -> Judgement {
     const UNIT: &str = "comparisons of replicas";
     let mut states: BTreeMap<(GroupId, u64), (u64, NodeId, Position)> = BTreeMap::new();

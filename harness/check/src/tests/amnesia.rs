@@ -1,4 +1,4 @@
-//! What a voter that has forgotten its promises excuses, and what not.
+//! Tests which violations are excused when a voter loses fsynced data.
 
 use Invariant::{CommittedStays, Liveness, NoConfirmedLoss, NoFreshDuplicate, OneLeaderPerTerm};
 use ferret_reports::InvariantVerdict;
@@ -6,7 +6,8 @@ use warren_platform::{LogIndex, Observation};
 
 use super::*;
 
-/// n1 leads, n2 has acknowledged entry 1, which is confirmed; then n2 loses its disk and comes back.
+/// Returns a history in which n1 leads, n2 acknowledges entry 1 and a publish is confirmed. n2 then loses fsynced data
+/// and restarts.
 fn forgetful() -> Story {
     forgets(story())
 }
@@ -27,7 +28,7 @@ fn a_leader_elected_by_a_voter_that_had_forgotten_excuses_what_is_lost() {
     let lost = |story: Story| story.healed().wait(20).drained();
     let decided = lost(forgetful().tell(N2, votes(N3)).tell(N3, leader(2)));
     let result = decided.is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
-    let why = result.explanation.expect("it says why");
+    let why = result.explanation.expect("the result has an explanation");
     assert!(why.contains("n3 was elected in term 2 of orders") && why.contains("with the vote of n2"), "{why}");
     lost(forgetful().tell(N2, leader(2))).is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
 }
@@ -48,11 +49,11 @@ fn a_node_that_sees_that_its_disk_is_empty_has_no_vote_to_give() {
 fn a_lost_disk_alone_excuses_nothing() {
     let lost = |story: Story| story.healed().wait(20).drained();
     lost(forgetful()).rejected(NoConfirmedLoss, "pub-1/1 was confirmed");
-    // Others elected the leader.
+    // The leader was elected without n2's vote.
     lost(forgetful().tell(N1, votes(N3)).tell(N3, leader(2))).rejected(NoConfirmedLoss, "pub-1/1 was confirmed");
-    // It voted for another, who did not win.
+    // n2 voted for a candidate that lost.
     lost(forgetful().tell(N2, votes(N3)).tell(N1, leader(2))).rejected(NoConfirmedLoss, "pub-1/1 was confirmed");
-    // It had again what it once had.
+    // n2 had recovered the entry before it voted.
     let again = Observation::AppendAcknowledged { group: GROUP, term: Term(1), index: LogIndex(1) };
     let remembers = forgetful().tell(N2, recovered(1, None, (1, 1))).tell(N2, votes(N3)).tell(N3, leader(2));
     lost(remembers).rejected(NoConfirmedLoss, "pub-1/1 was confirmed");
@@ -68,7 +69,7 @@ fn what_was_broken_before_the_forgetful_vote_is_not_excused_by_it() {
     let again = "pub-1/1 was delivered";
     end(elects(twice(forgetful()))).rejected(NoFreshDuplicate, again);
     end(twice(elects(forgetful()))).is(NoFreshDuplicate, InvariantVerdict::NotRecoverable);
-    // The first one that the checker comes to is excused, another one is not.
+    // The checker finds an excused violation first, but must still report the unexcused one.
     let other = |story: Story| story.put(m(2)).fresh(CON, m(2)).fresh(CON, m(2));
     end(twice(elects(other(forgetful())))).rejected(NoFreshDuplicate, "pub-1/2 was delivered");
     end(other(twice(elects(forgetful())))).is(NoFreshDuplicate, InvariantVerdict::NotRecoverable);
@@ -80,15 +81,15 @@ fn what_was_broken_before_a_majority_was_lost_is_not_excused_by_it() {
     let leaders = |story: Story| story.tell(N1, leader(1)).tell(N2, leader(1));
     let end = |story: Story| story.healed().wait(20).drained();
     end(lose(leaders(story()))).rejected(OneLeaderPerTerm, "n2 became its leader in the same term");
-    // Nor by empty disks: a node that has one has no vote to give.
+    // Empty disks do not excuse two leaders either, because a node with an empty disk must not vote.
     end(leaders(lose(story()))).rejected(OneLeaderPerTerm, "n2 became its leader in the same term");
-    // One that is whole again before the other loses its disk.
+    // n1 catches up before n2 loses its disk.
     let whole = |story: Story| {
         let whole = Observation::Whole { group: GroupId::META, index: LogIndex(3) };
         story.wiped(N1).tell(N1, whole).wiped(N2)
     };
     end(leaders(whole(story()))).rejected(OneLeaderPerTerm, "n2 became its leader in the same term");
-    // What is owed after the heal must be given its time: nothing was late when the majority was lost.
+    // The liveness bound had not expired when the majority was lost, so the pending publish is not a violation.
     let open = |story: Story| story.healed().wait(2).publish(m(1));
     lose(open(story())).wait(20).drained().is(Liveness, InvariantVerdict::NotRecoverable);
 }
@@ -115,13 +116,13 @@ fn a_lost_majority_does_not_excuse_a_new_beginning_beside_a_node_that_has_the_lo
     };
     let back = |story: Story| story.tell(N1, started(1000)).wait(3);
     let leads = |story: Story| story.tell(N1, leader(1)).tell(N1, applied(1, 1, 2, 2)).healed().wait(20).drained();
-    let rejected = leads(back(old())).rejected(CommittedStays, "began orders anew as its leader");
+    let rejected = leads(back(old())).rejected(CommittedStays, "bootstrapped orders again as its leader");
     assert!(rejected.explanation.is_some_and(|why| why.contains("although n3 had committed entries")));
     let excused = |story: Story| leads(story).is(CommittedStays, InvariantVerdict::NotRecoverable);
-    // Nobody could say that there is a cluster.
+    // Excused: no reachable node could show n1 that the cluster already exists.
     excused(back(old().down(N3, NodeDown::Killed)).up(N3));
     excused(back(old().hit(&[Victim::Node(N1)])).over());
     excused(back(old().wiped(N3)));
-    // It was given a log first.
+    // Excused: n1 received log entries before it became leader.
     excused(back(old()).tell(N1, appended(1, 1, 1)));
 }

@@ -1,4 +1,4 @@
-//! Raft's bookkeeping: logs that match, numbers that only rise.
+//! Tests for Raft's log matching property and for monotonic terms and indices.
 
 use Invariant::{LogMatching, Monotonic};
 use warren_platform::{Observation, RecoveredState};
@@ -10,7 +10,7 @@ fn entries_of_one_index_and_term_are_the_same() {
     let two = |hash| story().tell(N1, appended(1, 1, 10)).tell(N2, appended(1, 1, hash));
     two(11).rejected(LogMatching, "has other contents in the log of n2");
     two(10).accepted(LogMatching);
-    // Another term is another entry.
+    // An entry with a different term may have different contents.
     two(10).tell(N3, appended(1, 2, 12)).accepted(LogMatching);
 }
 
@@ -25,14 +25,14 @@ fn entries_of_one_index_and_term_follow_the_same() {
     let story = story().tell(N1, appended(1, 1, 10)).tell(N1, appended(2, 3, 30));
     let story = story.tell(N2, appended(1, 2, 20)).tell(N2, appended(1, 1, 10));
     story.tell(N2, appended(2, 3, 30)).accepted(LogMatching);
-    // What a snapshot hides, nobody can compare.
+    // An entry covered by a snapshot cannot be compared.
     let story = super::story().tell(N1, appended(1, 1, 10)).tell(N1, appended(2, 3, 30));
     story.tell(N2, snapshot(1, 1, 5)).tell(N2, appended(2, 3, 30)).accepted(LogMatching);
 }
 
 #[test]
 fn what_was_neither_synced_nor_acknowledged_is_in_no_log_after_a_restart() {
-    // n1, alone, has an entry, goes down before anything is synced, and writes another one in the same term.
+    // Only n1 has the entry. n1 crashes before any fsync, then appends a different entry at the same index and term.
     let anew = |story: Story, how, found: &[Observation]| {
         let story = story.down(N1, how).up(N1);
         let story = found.iter().fold(story, |story, found| story.tell(N1, found.clone()));
@@ -43,10 +43,10 @@ fn what_was_neither_synced_nor_acknowledged_is_in_no_log_after_a_restart() {
     let acknowledged = Observation::AppendAcknowledged { group: GROUP, term: Term(1), index: LogIndex(1) };
     let gone = || anew(written(), NodeDown::PowerLost, &[]);
     gone().tell(N2, appended(1, 1, 11)).accepted(LogMatching);
-    // A killed process takes with it what it had not written yet.
+    // A killed process loses the entries that it had not yet written.
     anew(written(), NodeDown::Killed, &[]).tell(N2, appended(1, 1, 11)).accepted(LogMatching);
     gone().tell(N2, appended(1, 1, 10)).rejected(LogMatching, "has other contents in the log of n2");
-    // It was synced, or promised, or found again, or another log has it.
+    // The entry still counts if it was fsynced, acknowledged, recovered, or replicated to another node.
     let other = "has other contents in the log of n1";
     anew(written().tell(N1, persisted), NodeDown::PowerLost, &[]).rejected(LogMatching, other);
     anew(written().tell(N1, acknowledged), NodeDown::PowerLost, &[]).rejected(LogMatching, other);
@@ -130,7 +130,7 @@ fn in_a_term_a_node_takes_entries_of_that_terms_leader_only() {
     elected().tell(N3, appended(2, 1, 11)).tell(N3, appended(3, 3, 30)).accepted(LogMatching);
     let longer = elected().tell(N3, appended(2, 1, 11)).tell(N3, appended(3, 1, 13));
     longer.rejected(LogMatching, "the log of n2, its leader, ended at 2");
-    // Term 3 is not on its disk yet, or it has moved on: it may have been sent the entry in another term.
+    // n3's current and durable terms differ, so the entry may have been sent in another term.
     let between = |stand: Observation| {
         let story = story().tell(N2, appended(1, 1, 10)).tell(N3, durable(1, 0)).tell(N3, entered(1));
         story.tell(N3, stand).tell(N3, appended(1, 1, 10))
@@ -143,7 +143,7 @@ fn in_a_term_a_node_takes_entries_of_that_terms_leader_only() {
 
 #[test]
 fn a_power_loss_may_bring_back_what_had_been_replaced_a_moment_before() {
-    // n2 replaces entry 2, loses power, and leads term 3 with what its disk has.
+    // n2 overwrites entry 2, loses power, and leads term 3 with the log recovered from its disk.
     let led = |synced: bool, last: (u64, u64)| {
         let story = story()
             .tell(N2, appended(1, 1, 10))

@@ -1,4 +1,4 @@
-//! What clients can see: loss, phantoms, duplicates, order, prefetch.
+//! Tests for client-visible invariants: loss, phantoms, duplicates, order and prefetch.
 
 use Invariant::*;
 use ferret_reports::InvariantVerdict;
@@ -24,7 +24,7 @@ fn a_confirmed_message_that_was_seen_once_is_not_lost() {
 fn a_failed_or_missing_drain_leaves_loss_undecided() {
     story().put(m(1)).drain_failed().is(NoConfirmedLoss, InvariantVerdict::Undecided);
     story().put(m(1)).is(NoConfirmedLoss, InvariantVerdict::Undecided);
-    // Nothing is missing: there is nothing for the drain to decide.
+    // Every confirmed message was delivered, so the failed drain does not matter.
     story().put(m(1)).fresh(CON, m(1)).drain_failed().accepted(NoConfirmedLoss);
 }
 
@@ -48,9 +48,9 @@ fn a_message_on_its_way_to_a_consumer_without_acks_is_not_called_lost() {
     let story = |story: Story| story.put(m(1)).lost(CON).drained();
     story(story_with(Story::subscribe_without_acks)).is(NoConfirmedLoss, InvariantVerdict::Undecided);
     story(story_with(|s, channel| s.subscribe(channel, 0))).rejected(NoConfirmedLoss, "pub-1/1");
-    // That consumer was gone before the message was published.
+    // The no-ack consumer disconnected before the publish, so it cannot explain the loss.
     story_with(Story::subscribe_without_acks).lost(CON).put(m(1)).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    // A get that was never answered has taken one, and no more.
+    // An unanswered no-ack get explains at most one missing message.
     story(story_with(Story::ask_without_acks)).accepted(NoConfirmedLoss);
     story_with(Story::ask_without_acks).put(m(1)).put(m(2)).lost(CON).drained().rejected(NoConfirmedLoss, "pub-1/1");
     story(story_with(Story::ask)).rejected(NoConfirmedLoss, "pub-1/1");
@@ -86,7 +86,7 @@ fn a_delivery_of_what_was_never_published_is_a_phantom() {
     let mut story = story();
     let delivery = story.delivery(CON, None, false);
     let story = story.event(EventKind::Deliver { channel: CON, queue: ORDERS, delivery });
-    story.rejected(NoPhantom, "that nobody published with this body");
+    story.rejected(NoPhantom, "that was never published with this body");
 }
 
 #[test]
@@ -112,9 +112,9 @@ fn a_first_sight_may_be_flagged_as_redelivered() {
 #[test]
 fn a_fresh_delivery_after_a_redelivery_on_the_same_channel_is_a_duplicate() {
     story().put(m(1)).again(CON, m(1)).fresh(CON, m(1)).rejected(NoFreshDuplicate, "not flagged");
-    // To another channel, the fresh copy may have been overtaken on its way ...
+    // On different channels, the redelivery may arrive before the first delivery.
     story().subscribe(CON_2, 0).put(m(1)).again(CON, m(1)).fresh(CON_2, m(1)).accepted(NoFreshDuplicate);
-    // ... but not if that channel came to the queue only later.
+    // That reordering is impossible if the second channel subscribed after the redelivery.
     story().put(m(1)).again(CON, m(1)).subscribe(CON_2, 0).fresh(CON_2, m(1)).rejected(NoFreshDuplicate, "not flagged");
 }
 
@@ -147,7 +147,7 @@ fn order_holds_only_per_pair_of_channels_and_for_fresh_deliveries() {
     vacuous(story().put(m(1)).put(m(2)).fresh(CON, m(2)).again(CON, m(1)));
     story().put(m(1)).put(m(2)).fresh(CON, m(1)).fresh(CON, m(2)).fresh(CON, m(1)).accepted(PublisherOrder);
     vacuous(story().put(m(1)).put(m2(1)).fresh(CON, m2(1)).fresh(CON, m(1)));
-    // A gap: message 2 was refused.
+    // A gap in the sequence is allowed: message 2 was nacked.
     let gap = story().put(m(1)).publish(m(2)).outcome(m(2), PublishOutcome::Nacked).put(m(3));
     gap.fresh(CON, m(1)).fresh(CON, m(3)).accepted(PublisherOrder);
 }
@@ -211,7 +211,8 @@ fn consumers_that_share_a_prefetch_hold_no_more_than_that_together() {
 
 #[test]
 fn what_the_broker_took_back_counts_against_the_prefetch_until_its_client_settles_it() {
-    // The node of con-1 was given up as lost: what it held went to con-2; then it was served again.
+    // The broker declared con-1's node dead and redelivered its messages to con-2. It later resumed deliveries to
+    // con-1.
     let taken = || three().again(CON_2, m(1)).again(CON_2, m(2));
     taken().fresh(CON, m(3)).rejected(Prefetch, "held 3 unsettled messages of orders");
     taken().ack(CON, 1).fresh(CON, m(3)).accepted(Prefetch);

@@ -1,4 +1,4 @@
-//! What clients are owed whenever nothing is wrong: their connections, their messages, an open door.
+//! Tests that, without faults, nodes must accept connections, keep them open and deliver messages.
 
 use Invariant::Liveness;
 use ferret_history::{Change, ChangeId, ChangeOutcome};
@@ -7,10 +7,10 @@ use warren_platform::Observation;
 
 use super::*;
 
-/// The client's channel that is channel 7 of n1.
+/// The client-side id of the channel that n1 numbers 7.
 const CHANNEL: ChannelId = ChannelId(9);
 
-/// n1 leads; con-1 consumes on channel 7 of n1, which is its own channel 9, and `entries` follow.
+/// Returns a history in which n1 leads, con-1 consumes on `CHANNEL`, and all replicas then apply `entries`.
 fn consuming(entries: &[&[Observation]]) -> Story {
     let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
     let consumer = Observation::ConsumerAttached { group: GROUP, owner: N1, channel: 7, consumer: 1, prefetch: None };
@@ -29,7 +29,7 @@ fn sent(story: Story, message: u64, tag: u64) -> Story {
     story.put(m(message)).tell(N1, delivered(message, 7, 0, tag)).fresh(CHANNEL, m(message)).ack(CHANNEL, tag)
 }
 
-/// The run is healed and drained; what was held is settled at last.
+/// Ends the history with a heal, a 20 s wait and a complete drain.
 fn end(story: Story) -> Story {
     story.healed().wait(20).drained()
 }
@@ -37,10 +37,10 @@ fn end(story: Story) -> Story {
 #[test]
 fn a_message_that_is_given_to_a_consumer_and_not_sent_to_it_is_reported() {
     let two = || consuming(&[&[enqueued(2), given(1), given(2)]]);
-    // A later one was sent.
+    // n1 skipped message 1 and sent message 2.
     end(sent(two(), 2, 1)).rejected(Liveness, "but n1 never sent it, although it sent message 2");
-    // None was, and the channel lives on.
-    end(two()).rejected(Liveness, "but n1 never sent it, and the channel lived on");
+    // n1 sent neither message, although the channel stayed open.
+    end(two()).rejected(Liveness, "but n1 never sent it, and the channel stayed open");
     let both = |story: Story| {
         let story = sent(sent(story, 1, 1), 2, 2);
         [N1, N2, N3].into_iter().fold(story, |story, node| {
@@ -48,7 +48,7 @@ fn a_message_that_is_given_to_a_consumer_and_not_sent_to_it_is_reported() {
         })
     };
     end(both(two())).accepted(Liveness);
-    // The client was gone before it can have been sent.
+    // The client disconnected before the deliveries were due.
     end(two().lost(CHANNEL)).is(Liveness, InvariantVerdict::Holds);
 }
 
@@ -103,12 +103,12 @@ fn a_connection_that_is_lost_without_a_fault_is_reported() {
     let hit = |victim| end(lost(consuming(&[]).hit(&[victim]).over().wait(3)));
     hit(Victim::Node(N1)).accepted(Liveness);
     hit(Victim::Client(ClientId(2))).accepted(Liveness);
-    hit(Victim::Node(N2)).rejected(Liveness, "(end of stream), although no fault had touched either");
-    // The node says itself that it is not alone.
+    hit(Victim::Node(N2)).rejected(Liveness, "(end of stream), although no fault had affected either");
+    // The close reason names a missing leader, so faults on other nodes can explain the disconnect.
     let leaderless = |story: Story| end(story.lost_by(CHANNEL, "541 - a queue has no leader within reach"));
     leaderless(consuming(&[]).hit(&[Victim::Node(N2), Victim::Node(N3)]).over().wait(3)).accepted(Liveness);
     leaderless(consuming(&[])).rejected(Liveness, "touched anybody");
-    // Its node's end is the cause.
+    // The crash of the client's node explains the disconnect.
     end(lost(consuming(&[]).down(N1, NodeDown::Killed).up(N1).tell(N1, leader(2)))).accepted(Liveness);
 }
 
@@ -116,13 +116,13 @@ fn a_connection_that_is_lost_without_a_fault_is_reported() {
 fn a_node_may_send_clients_away_for_lack_of_room_only_if_it_is_behind() {
     let sent_away = || consuming(&[]).lost_by(CHANNEL, "320 - this node's disk has no room to catch up with a queue");
     end(sent_away().tell(N1, snapshot(1, 1, 7))).accepted(Liveness);
-    end(sent_away().tell(N2, snapshot(1, 1, 7))).rejected(Liveness, "although no fault had touched either");
+    end(sent_away().tell(N2, snapshot(1, 1, 7))).rejected(Liveness, "although no fault had affected either");
 }
 
 #[test]
 fn no_fault_makes_a_delivery_tag_unknown() {
     let closed = |reason| end(consuming(&[]).hit(&[Victim::Node(N1)]).over().lost_by(CHANNEL, reason));
-    closed("406 - unknown delivery tag 3").rejected(Liveness, "settled only what it held");
+    closed("406 - unknown delivery tag 3").rejected(Liveness, "settled only valid delivery tags");
     closed("end of stream").accepted(Liveness);
 }
 
@@ -150,7 +150,7 @@ fn a_queue_for_one_active_consumer_serves_somebody_if_all_have_credit() {
         story.history.rules = vec![ferret_history::QueueRules { single_active: true, ..Default::default() }];
         end(story.lost(CHANNEL))
     };
-    waiting(Some(1)).rejected(Liveness, "yet it was not given it");
+    waiting(Some(1)).rejected(Liveness, "but the message was not assigned");
     waiting(Some(0)).accepted(Liveness);
 }
 
@@ -158,8 +158,8 @@ fn a_queue_for_one_active_consumer_serves_somebody_if_all_have_credit() {
 fn a_get_without_acks_may_lose_its_answer_to_a_snapshot_and_to_nothing_else() {
     let closed = |story: Story| end(story.lost_by(CHANNEL, "405 - queue 'orders' may have answered with a message"));
     closed(consuming(&[]).tell(N1, snapshot(1, 1, 1))).accepted(Liveness);
-    closed(consuming(&[]).tell(N1, snapshot(1, 1, 1)).wait(6)).rejected(Liveness, "although no fault had touched");
-    closed(consuming(&[]).tell(N2, snapshot(1, 1, 1))).rejected(Liveness, "although no fault had touched");
+    closed(consuming(&[]).tell(N1, snapshot(1, 1, 1)).wait(6)).rejected(Liveness, "although no fault had affected");
+    closed(consuming(&[]).tell(N2, snapshot(1, 1, 1))).rejected(Liveness, "although no fault had affected");
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_node_that_runs_and_takes_no_clients_after_the_heal_is_reported() {
         });
         knocked.wait(10).drain_failed()
     };
-    drain(&[N1, N3]).rejected(Liveness, "n2 ran, and let nobody open a channel from");
+    drain(&[N1, N3]).rejected(Liveness, "n2 was running but accepted no channel from");
     drain(&[N1, N2, N3]).is(Liveness, InvariantVerdict::Undecided);
 }
 
@@ -238,7 +238,7 @@ fn under_a_shared_prefetch_only_an_older_message_may_pass_one_that_waits() {
 
 #[test]
 fn what_a_deleted_queue_held_is_owed_to_nobody() {
-    end(consuming(&[&[enqueued(1)]])).rejected(Liveness, "yet it was not given it");
+    end(consuming(&[&[enqueued(1)]])).rejected(Liveness, "but the message was not assigned");
     end(consuming(&[&[enqueued(1), Observation::QueueEnded { group: GROUP }]])).accepted(Liveness);
 }
 
@@ -252,10 +252,10 @@ fn a_message_need_not_be_sent_if_its_queue_is_deleted_before_that_is_due() {
         end([N1, N2, N3].into_iter().fold(story, ends))
     };
     deleted_after(1).accepted(Liveness);
-    deleted_after(30).rejected(Liveness, "but n1 never sent it, and the channel lived on");
+    deleted_after(30).rejected(Liveness, "but n1 never sent it, and the channel stayed open");
 }
 
-/// con-1 was given a message, which it keeps, for `seconds`; the broker grants ten.
+/// Returns a history in which con-1 holds a delivery unacked for `seconds`. The consumer timeout is 10 s.
 fn keeping(seconds: u64) -> Story {
     let mut story = consuming(&[&[enqueued(1), given(1)]]);
     story.history.consumer_timeout_ms = Some(10_000);
@@ -265,15 +265,16 @@ fn keeping(seconds: u64) -> Story {
 #[test]
 fn a_client_that_keeps_a_message_is_to_lose_its_channel_and_nobody_else() {
     const ANSWER: &str = "406 delivery acknowledgement on channel 1 timed out";
-    end(keeping(20)).rejected(Liveness, "kept a message from");
+    end(keeping(20)).rejected(Liveness, "and left it unacked for");
     end(keeping(11).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
-    // That is no reason for closing another channel later.
+    // One channel's consumer timeout does not justify closing another channel later.
     let other = ChannelId(10);
     let later = keeping(11).opened(2, other, N1).lost_by(CHANNEL, ANSWER).wait(1).lost_by(other, ANSWER);
     end(later).rejected(Liveness, "lost channel 10");
-    // It was granted more time than that.
-    end(keeping(2).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault had touched either");
-    // What was acked is no reason. What was not is one from half of that time on: messages take their time to arrive.
+    // The channel was closed well before the consumer timeout.
+    end(keeping(2).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault had affected either");
+    // An unacked delivery justifies the close from half the timeout on, to allow for network delay. An acked delivery
+    // never does.
     end(keeping(5).lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
     end(keeping(1).ack(CHANNEL, 1).wait(4).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "although no fault");
 }
@@ -291,7 +292,7 @@ fn a_message_that_its_queue_has_taken_back_is_kept_from_nobody() {
         end([N1, N2, N3].into_iter().fold(keeping(seconds), told))
     };
     after(5).is(Liveness, InvariantVerdict::Holds);
-    after(20).rejected(Liveness, "kept a message from");
+    after(20).rejected(Liveness, "and left it unacked for");
 }
 
 #[test]
@@ -303,5 +304,5 @@ fn the_time_in_which_a_fault_keeps_a_channel_waiting_for_its_queue_is_not_held_a
     let cancelled = slow_queue(subscribed().wait(8).event(EventKind::Cancel { channel, queue }));
     let cancelled = cancelled.event(EventKind::Unsubscribed { channel, queue });
     end(cancelled.lost_by(CHANNEL, ANSWER)).is(Liveness, InvariantVerdict::Holds);
-    end(slow_queue(subscribed().wait(8)).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "kept a message from");
+    end(slow_queue(subscribed().wait(8)).lost_by(CHANNEL, ANSWER)).rejected(Liveness, "and left it unacked for");
 }

@@ -1,4 +1,4 @@
-//! One outcome for each publish.
+//! Tests for the publisher confirm protocol: each publish gets exactly one outcome.
 
 use Invariant::ConfirmProtocol;
 use ferret_history::Stray;
@@ -25,15 +25,16 @@ fn what_is_returned_is_not_delivered() {
     let returned = || story().publish(m(1)).outcome(m(1), PublishOutcome::Returned);
     returned().fresh(CON, m(1)).rejected(ConfirmProtocol, "was returned as unroutable");
     returned().accepted(ConfirmProtocol);
-    // A refused message may be delivered all the same.
+    // A nacked message may still be delivered.
     story().publish(m(1)).outcome(m(1), PublishOutcome::Nacked).fresh(CON, m(1)).accepted(ConfirmProtocol);
 }
 
 #[test]
 fn what_is_returned_although_its_queue_is_there_is_reported() {
     let returned = |story: Story| story.publish(m(2)).outcome(m(2), PublishOutcome::Returned);
-    returned(story().put(m(1))).rejected(ConfirmProtocol, "but its queue, orders, had taken pub-1/1");
-    // Nobody knows whether the queue was there: another channel's node may know more, and the first was not taken yet.
+    returned(story().put(m(1))).rejected(ConfirmProtocol, "but its queue, orders, had accepted pub-1/1");
+    // None of these proves that the node knew the queue: the earlier publish used another channel, was not yet
+    // confirmed, or went to another queue.
     returned(story().put(m2(1))).accepted(ConfirmProtocol);
     returned(story().publish(m(1))).confirm(m(1)).accepted(ConfirmProtocol);
     returned(story().publish_to(OTHER, m(1)).confirm(m(1))).accepted(ConfirmProtocol);
@@ -46,9 +47,10 @@ fn a_publish_that_is_passed_over_is_reported() {
         story.outcome(m(1), PublishOutcome::Unknown).lost(PUB)
     };
     passed(3).rejected(ConfirmProtocol, "pub-1/2, published later on the same channel");
-    // The channel was lost before the outcome can have been expected.
+    // The channel was lost before the confirm was due.
     passed(0).accepted(ConfirmProtocol);
-    // Out of order is allowed; another channel and another queue say nothing.
+    // Confirms may arrive out of order. Later confirms on another channel or queue do not prove that a confirm was
+    // skipped.
     story().publish(m(1)).put(m(2)).confirm(m(1)).wait(3).accepted(ConfirmProtocol);
     let open = || story().publish(m(1));
     open().put(m2(1)).publish_to(OTHER, m(2)).confirm(m(2)).wait(3).drained().accepted(ConfirmProtocol);

@@ -1,10 +1,9 @@
-//! No false alarms: histories of a correct queue, with everything slow, overtaking and breaking, are never called
-//! violated.
+//! Property test: the checkers never report a violation for a correct queue, despite delays, reordering and lost
+//! channels.
 //!
-//! The model is one queue that does what it must, at once. Between it and each client are two wires, one per
-//! direction, that deliver in order but at any time; they are cut with their contents when a channel is lost. It also
-//! takes back what a channel holds without that client knowing (its node was given up as lost). It does not model
-//! replication.
+//! The model is one queue that processes each request immediately. Each client has a FIFO link in each direction with
+//! arbitrary delay. Losing a channel discards the frames in flight. The queue can also requeue a channel's unacked
+//! messages without notifying the client, as when it declares a node dead. Replication is not modelled.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,12 +31,12 @@ enum Down {
 struct Wire {
     up: VecDeque<Up>,
     down: VecDeque<Down>,
-    /// As the queue sees it: tag to message number.
+    /// The queue's view of unacked deliveries: delivery tag to message number.
     held: BTreeMap<u64, u64>,
-    /// Given through the consumer and not settled by the client, also what was taken back meanwhile: what counts
-    /// against the prefetch.
+    /// Tags that count against the prefetch: consumer deliveries that the client has not settled, including revoked
+    /// ones.
     credit_used: Vec<u64>,
-    /// As the client sees it.
+    /// The client's view of its unsettled delivery tags.
     unsettled: Vec<u64>,
     asking: bool,
     consumes: bool,
@@ -48,10 +47,10 @@ struct Model {
     story: Story,
     wires: BTreeMap<ChannelId, Wire>,
     client_of: BTreeMap<u32, ChannelId>,
-    /// Message and count of requeues.
+    /// Ready messages by number, each with its requeue count.
     ready: BTreeMap<u64, (MessageId, u32)>,
     counts: BTreeMap<u64, u32>,
-    /// Chosen for a channel whose node has not sent it yet.
+    /// Deliveries that are assigned to a channel but not yet sent by its node.
     unsent: BTreeMap<ChannelId, Vec<Observation>>,
     entry: u64,
     messages: BTreeMap<u64, MessageId>,
@@ -118,7 +117,7 @@ impl Model {
             13 if client >= 2 && !self.wire(channel).asking => self.ask(channel),
             14 if client >= 2 && pick < 64 => self.lose(client, pick.is_multiple_of(2)),
             15 if client >= 2 && pick < 32 => {
-                // No node is given up without a fault.
+                // A node is declared dead only during a fault, so record one.
                 self.event(EventKind::FaultBegan { fault: 0 });
                 self.take_back(channel);
                 self.tell(Observation::Revoked { group: GROUP, owner: N1, channel: channel.0.into() });
@@ -136,7 +135,7 @@ impl Model {
         wire.up.push_back(Up::Get);
     }
 
-    /// The queue hears the next thing that the channel said.
+    /// Processes the next client request from `channel`.
     fn take_in(&mut self, channel: ChannelId) {
         match self.wire(channel).up.pop_front() {
             Some(Up::Publish(message)) => {
@@ -166,7 +165,7 @@ impl Model {
         self.applied();
     }
 
-    /// The entry ends here, and another node may take its time to send what it chose.
+    /// Ends the current log entry. The deliveries that it assigned may be sent later.
     fn applied(&mut self) {
         self.entry += 1;
         let entry = self.entry;
@@ -180,7 +179,7 @@ impl Model {
         self.tell(Observation::Requeued { group: GROUP, message: number });
     }
 
-    /// `through`: the consumer that takes it, unless it is a get.
+    /// Assigns the first ready message to `channel`. `through` is the consumer id, or `None` for a get.
     fn hand_over(&mut self, channel: ChannelId, through: Option<u64>) -> Option<Delivery> {
         let (number, (message, count)) = self.ready.pop_first()?;
         self.tell(assigned(number, channel.0.into(), through, count));
@@ -208,7 +207,7 @@ impl Model {
         }
     }
 
-    /// The client hears the next thing that the queue said.
+    /// Passes the next broker frame on `channel` to the client.
     fn receive(&mut self, channel: ChannelId) {
         let queue = ORDERS;
         if matches!(self.wire(channel).down.front(), Some(Down::Deliver(_) | Down::Got(Some(_)))) {
@@ -249,7 +248,7 @@ impl Model {
         held.into_values().for_each(|number| self.requeue(number));
     }
 
-    /// The channel breaks: what was on its wires is gone. The client comes back on a new one.
+    /// Drops the client's channel with all frames in flight, then opens a new channel.
     fn lose(&mut self, client: u32, consumes: bool) {
         let channel = self.client_of[&client];
         if self.wires.get(&channel).is_some_and(|wire| wire.consumes) {

@@ -1,4 +1,4 @@
-//! The bare FIFO sweep: known cases, and agreement with a search over all linearizations.
+//! Tests for the FIFO sweep algorithm: known cases, and agreement with an exhaustive search over linearizations.
 
 use proptest::prelude::*;
 
@@ -33,7 +33,7 @@ fn values_are_removed_in_the_order_of_their_addition() {
 fn a_value_that_is_never_removed_stops_all_that_come_after_it() {
     assert!(!linearizable(&[(1, 2, Add(1)), (3, 4, Add(2)), (5, 6, Remove(2))]));
     assert!(linearizable(&[(1, 3, Add(1)), (3, 4, Add(2)), (5, 6, Remove(2))]));
-    // A removal at an unknown time is no such stop.
+    // A removal with an unknown end time does not block later values.
     assert!(linearizable(&[(1, 2, Add(1)), (3, 4, Add(2)), (5, 6, Remove(2)), (3, u64::MAX, Remove(1))]));
 }
 
@@ -66,7 +66,7 @@ fn an_empty_removal_is_rejected_if_a_chain_of_values_covers_it() {
         ]))
     };
     assert_eq!(chain(8), Verdict::Violated(Pattern::NotEmpty { empty: 2, chain: vec![0, 1] }));
-    // At 9 the first may go, the second may come: the point between is enough.
+    // At time 9, value 1 can be removed before value 2 is added, so the queue can be empty in between.
     assert_eq!(chain(9), Verdict::Linearizable);
 }
 
@@ -76,14 +76,14 @@ fn an_empty_history_is_linearizable() {
     assert!(linearizable(&[(1, 2, Empty), (1, 2, Empty)]));
 }
 
-/// Whether some order of the operations respects both their intervals and the queue: a plain search.
+/// Returns whether some order of the operations respects both their intervals and FIFO semantics, by exhaustive search.
 fn search(left: &mut Vec<Interval>, queue: &mut Vec<u64>) -> bool {
     if left.is_empty() {
         return true;
     }
     let first_end = left.iter().map(|interval| interval.end).min().unwrap_or(0);
     for index in 0..left.len() {
-        // Whatever ends before another starts comes before it.
+        // An operation cannot be next if another remaining operation ended before it started.
         if left[index].start > first_end {
             continue;
         }
@@ -110,7 +110,8 @@ fn search(left: &mut Vec<Interval>, queue: &mut Vec<u64>) -> bool {
     false
 }
 
-/// Up to seven operations with distinct additions, ends within a short span so that all kinds of overlap happen.
+/// Generates up to eight operations with distinct added values. The time range is short, so that all kinds of overlap
+/// occur.
 fn small_histories() -> impl Strategy<Value = Vec<Interval>> {
     let span = || (0_u64..14, 0_u64..7);
     let value = (span(), proptest::option::weighted(0.85, span()));

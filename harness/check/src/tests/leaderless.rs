@@ -1,4 +1,4 @@
-//! A group with a majority that is well has a leader, whether or not anybody asks something of it.
+//! Tests that a group with a healthy majority must elect a leader, even when idle.
 
 use Invariant::Liveness;
 use ferret_reports::InvariantVerdict;
@@ -12,7 +12,8 @@ fn members(voters: &[NodeId], index: u64) -> Observation {
     Observation::Members { group: GROUP, index: LogIndex(index), voters: voters.into(), learners: [].into() }
 }
 
-/// n1 leads orders, which has just `grown` from one voter to three, and rests; then all nodes lose their power.
+/// Returns a history in which n1 leads `orders`, the group grows from one voter to three, and all nodes are killed
+/// `rest` seconds later.
 fn powerless(rest: u64) -> Story {
     let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.tell(node, opened()));
     let story = story.tell(N1, members(&[N1], 0)).tell(N1, leader(1)).tell(N1, committed(1, 1));
@@ -33,7 +34,7 @@ fn a_group_without_a_leader_is_reported_though_nobody_asks_anything_of_it() {
     blamed(back().wait(BOUND_S + 1).up(N1).tell(N1, leader(2)), true);
     blamed(back().wait(BOUND_S - 1).up(N1).tell(N1, leader(2)), false);
     blamed(back().wait(2).tell(N2, leader(2)).wait(BOUND_S + 1).up(N1), false);
-    // The election that ends it comes too late.
+    // A leader is elected, but only after the liveness bound.
     blamed(back().wait(BOUND_S + 1).tell(N2, leader(2)).up(N1), true);
 }
 

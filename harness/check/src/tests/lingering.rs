@@ -1,11 +1,11 @@
-//! A node that is asked to stop has to go, though not at once.
+//! Tests that a node must exit within a time limit after a shutdown request.
 
 use Invariant::Liveness;
 use ferret_reports::InvariantVerdict;
 
 use super::*;
 
-/// What `meanwhile` makes of it, while n1 is there although fault 0 has asked it to stop.
+/// Asserts whether a slow shutdown is reported. `meanwhile` adds the events between n1's shutdown request and its exit.
 #[track_caller]
 fn blamed(expected: bool, meanwhile: impl FnOnce(Story) -> Story) {
     let asked = EventKind::AskedToStop { node: N1, fault: 0 };
@@ -30,7 +30,7 @@ fn time_does_not_count_in_which_something_else_is_wrong() {
     blamed(false, with(EventKind::FaultBegan { fault: 1 }, EventKind::FaultEnded { fault: 1 }));
     blamed(false, with(EventKind::NodeDown { node: N2, how: NodeDown::Killed }, EventKind::NodeUp { node: N2 }));
     blamed(false, with(EventKind::Slowed { node: N1 }, EventKind::UpToSpeed { node: N1 }));
-    // Nothing else was wrong for long enough all the same.
+    // The time outside the second fault exceeds the limit by itself.
     blamed(true, |story| with(EventKind::FaultBegan { fault: 1 }, EventKind::FaultEnded { fault: 1 })(story).wait(3));
 }
 

@@ -1,4 +1,4 @@
-//! After the last heal, everything works again; or it could not.
+//! Tests that the cluster must recover after the last heal, unless recovery is impossible.
 
 use Invariant::Liveness;
 use ferret_reports::InvariantVerdict;
@@ -6,7 +6,8 @@ use warren_platform::Observation;
 
 use super::*;
 
-/// A healthy run up to its heal: n1 leads, all replicas have applied entry 1, message 1 is confirmed and seen.
+/// Returns a healthy history up to the heal: n1 leads, all replicas have applied entry 1, and message 1 is confirmed
+/// and delivered.
 fn run() -> Story {
     let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.tell(node, opened()));
     let story = story.tell(N1, leader(1)).put(m(1)).fresh(CON, m(1));
@@ -35,11 +36,11 @@ fn a_run_that_ends_before_the_bound_holds_if_all_is_done_and_else_decides_nothin
 fn a_cluster_without_a_majority_cannot_recover_and_is_not_blamed() {
     let gone = |how| run().down(N1, how).down(N2, how).healed().wait(20).drain_failed();
     gone(NodeDown::PowerLost).is(Liveness, InvariantVerdict::NotRecoverable);
-    // Nodes that ended by themselves are no excuse.
-    gone(NodeDown::Exited).rejected(Liveness, "n1 ended by itself at 0.018 s and did not run at the end");
+    // A majority that exits on its own is a violation.
+    gone(NodeDown::Exited).rejected(Liveness, "n1 exited at 0.018 s and was down at the end");
 }
 
-/// `node` ends with a reason.
+/// Records that `node` exits with a fatal error.
 fn ends(story: Story, node: NodeId) -> Story {
     let reason = "g2's snapshot cannot be restored".to_owned();
     story.tell(node, Observation::Fatal { reason }).down(node, NodeDown::Exited)
@@ -49,21 +50,22 @@ fn ends(story: Story, node: NodeId) -> Story {
 fn a_node_that_ends_by_itself_is_excused_only_by_what_its_disk_has_lost() {
     let end = |story: Story| story.wait(20).drained();
     let lost = |story: Story, node| story.event(EventKind::SyncedDataLost { node });
-    let reason = "n1 ended by itself at 0.019 s (g2's snapshot cannot be restored)";
-    // A majority does not start again. Its consumers had seen everything.
+    let reason = "n1 exited at 0.019 s (g2's snapshot cannot be restored)";
+    // A majority exits and stays down, after all messages were delivered.
     let two = |story: Story| ends(ends(story, N1), N2);
     end(two(run()).healed()).rejected(Liveness, reason);
     end(two(lost(lost(run(), N1), N2)).healed()).is(Liveness, InvariantVerdict::NotRecoverable);
-    // One is enough, although the others go on.
+    // One exited node is a violation, even though the others keep running.
     end(ends(run(), N1).healed()).rejected(Liveness, reason);
     end(ends(run(), N1).up(N1).tell(N1, leader(2)).tell(N1, applied(1, 1, 10, 5)).healed()).accepted(Liveness);
     let n2_leads = |story: Story| story.tell(N2, leader(2));
     end(n2_leads(ends(lost(run(), N1), N1).healed())).accepted(Liveness);
-    // What it lost afterwards is no reason.
+    // Data loss after the exit does not excuse the exit.
     end(n2_leads(lost(ends(run(), N1), N1).healed())).rejected(Liveness, reason);
 }
 
-/// The drain asks through n1 and n3, which run, and cannot through n2; n3's answer is as `empty` says.
+/// Records a failed drain that reaches n1 and n3 but not n2. n1 reports an empty queue; n3 does so if `empty`, and
+/// otherwise never replies.
 fn drained_but_for_n2(story: Story, empty: bool) -> Story {
     let story = story.wait(20).event(EventKind::DrainBegan).opened(2, ChannelId(20), N1);
     let story = story.ask(ChannelId(20)).got_nothing(ChannelId(20)).opened(2, ChannelId(21), N3).ask(ChannelId(21));
@@ -79,28 +81,28 @@ fn a_drain_through_all_but_a_node_that_lost_its_disk_is_enough() {
         story
     };
     let told = with(&["orders"], true).is(Liveness, InvariantVerdict::Holds).explanation.unwrap_or_default();
-    assert!(told.contains("n2 does not run at the end: it exited"), "{told}");
-    assert!(told.contains("g2's snapshot cannot be restored") && told.contains("a step `wipe`"), "{told}");
-    // A node that runs did not answer, or a queue was not asked for.
+    assert!(told.contains("n2 is down at the end: it exited"), "{told}");
+    assert!(told.contains("g2's snapshot cannot be restored") && told.contains("a `wipe` step"), "{told}");
+    // Undecided if a running node did not reply or the drain skipped a queue.
     for undecided in [with(&["orders"], false), with(&["orders", "other"], true)] {
         let told = undecided.is(Liveness, InvariantVerdict::Undecided).explanation.unwrap_or_default();
-        assert!(told.contains("the final drain failed: n3 did not answer; n2 does not run at the end"), "{told}");
+        assert!(told.contains("the final drain failed: n3 did not answer; n2 is down at the end"), "{told}");
     }
-    // What was found empty in an earlier round counts no more, if the last one could not ask.
+    // Empty replies from an earlier drain round do not count if the last round could not poll.
     let mut refused = with(&["orders"], true);
     let ended = refused.history.events.pop().expect("the drain ended");
     refused = refused.event(EventKind::DrainBegan);
     refused.history.events.push(ended);
     refused.is(Liveness, InvariantVerdict::Undecided);
-    // A message that nobody has seen is lost, then; and may be anywhere, if the drain shows too little.
+    // An undelivered message is lost if all running nodes report an empty queue. Otherwise the verdict is undecided.
     let missing = |empty| {
         let mut story = drained_but_for_n2(lost(run().put(m(2))), empty);
         story.history.queues.truncate(1);
         story
     };
-    missing(true).rejected(Invariant::NoConfirmedLoss, "but those that are down (n2 does not run at the end");
+    missing(true).rejected(Invariant::NoConfirmedLoss, "except those that are down (n2 is down at the end");
     missing(false).is(Invariant::NoConfirmedLoss, InvariantVerdict::Undecided);
-    // Nor is a majority of those who know it left.
+    // The verdict is also undecided if no majority is running.
     let mut two = drained_but_for_n2(ends(lost(run().put(m(2))), N1), true);
     two.history.queues.truncate(1);
     two.is(Invariant::NoConfirmedLoss, InvariantVerdict::Undecided);
@@ -118,8 +120,8 @@ fn no_publisher_holds_back_for_long_once_the_queues_are_empty() {
         });
         story.event(blocked.clone()).wait(8).lost(PUB).wait(12).drained()
     };
-    with(&[settled(1)]).rejected(Liveness, "the room of what was acked was not given back");
-    // Something is there still, and takes the room.
+    with(&[settled(1)]).rejected(Liveness, "the space of acked messages was not freed");
+    // The queue still holds a message, so blocking is justified.
     with(&[]).accepted(Liveness);
 }
 
@@ -127,30 +129,30 @@ fn no_publisher_holds_back_for_long_once_the_queues_are_empty() {
 fn a_publisher_that_is_asked_to_hold_back_is_let_on_in_time() {
     let (blocked, unblocked) = (EventKind::Blocked { channel: PUB }, EventKind::Unblocked { channel: PUB });
     let held = || run().event(blocked.clone()).healed();
-    let never = "pub-1 was asked by n1 to hold back at 0.018 s and was not let on for ";
+    let never = "pub-1 was blocked by n1 at 0.018 s and was not unblocked for ";
     held().wait(20).drained().rejected(Liveness, never);
     held().wait(20).event(unblocked.clone()).drained().rejected(Liveness, never);
     held().wait(3).event(unblocked.clone()).wait(20).drained().accepted(Liveness);
-    // A node that is started only later gives everybody its time anew.
+    // A node that starts after the heal restarts the liveness bound.
     let late = || run().down(N2, NodeDown::Exited).event(blocked.clone()).healed().wait(4).up(N2);
     late().wait(3).event(unblocked.clone()).wait(20).drained().accepted(Liveness);
-    late().wait(20).event(unblocked.clone()).drained().rejected(Liveness, "was not let on for");
-    // Its connection may have been lost, and late blocks may still be lifted.
+    late().wait(20).event(unblocked.clone()).drained().rejected(Liveness, "was not unblocked for");
+    // No violation if the connection was lost, or if the block began too recently to be overdue.
     held().wait(3).lost(PUB).wait(20).drained().accepted(Liveness);
     run().healed().wait(18).event(blocked.clone()).wait(2).drained().accepted(Liveness);
-    run().healed().wait(8).event(blocked).wait(12).drained().rejected(Liveness, "pub-1 was asked by n1 to hold back");
+    run().healed().wait(8).event(blocked).wait(12).drained().rejected(Liveness, "pub-1 was blocked by n1");
 }
 
 #[test]
 fn the_error_that_a_node_had_in_hand_at_the_heal_may_end_it() {
     let ended = |seconds| ends(run().healed().wait(seconds), N1).tell(N2, leader(2)).wait(20).drained();
     ended(0).accepted(Liveness);
-    ended(3).rejected(Liveness, "n1 ended by itself");
-    // What is started by the heal has met no fault.
+    ended(3).rejected(Liveness, "n1 exited at");
+    // A process started by the heal has seen no fault, so its exit is not excused.
     let mut started = run().down(N1, NodeDown::Killed).up(N1);
     started.now -= 1_000_000;
     let ended = ends(started.healed(), N1).tell(N2, leader(2)).wait(20).drained();
-    ended.rejected(Liveness, "n1 ended by itself");
+    ended.rejected(Liveness, "n1 exited at");
 }
 
 #[test]
@@ -161,7 +163,7 @@ fn a_publish_on_a_living_channel_must_have_an_outcome() {
     open().healed().lost(PUB).wait(20).drained().accepted(Liveness);
     let unknown = |story: Story| story.outcome(m(2), PublishOutcome::Unknown);
     unknown(open().healed().wait(20)).drained().rejected(Liveness, "no outcome");
-    // The publisher gave up early: the answer may have come when nobody listened any more.
+    // The publisher stopped waiting before the bound, so the confirm may still have been sent in time.
     unknown(open().healed()).wait(20).drained().accepted(Liveness);
 }
 
@@ -194,10 +196,10 @@ fn a_queue_with_a_majority_must_have_a_leader() {
 #[test]
 fn running_replicas_converge() {
     let behind = || run().tell(N1, applied(2, 1, 11, 6)).tell(N2, applied(2, 1, 11, 6)).healed();
-    behind().wait(20).drained().rejected(Liveness, "n3, which runs, had applied only up to 1");
+    behind().wait(20).drained().rejected(Liveness, "n3, which is running, had applied only up to 1");
     behind().tell(N3, applied(2, 1, 11, 6)).wait(20).drained().accepted(Liveness);
     behind().tell(N3, snapshot(2, 1, 6)).wait(20).drained().accepted(Liveness);
-    // What was applied just before the end may still be on its way; a node that is down owes nothing.
+    // Replicas need not have applied an entry from just before the end. A node that is down need not catch up.
     run().healed().wait(20).tell(N1, applied(2, 1, 11, 6)).drained().accepted(Liveness);
     behind().down(N3, NodeDown::Killed).wait(20).drained().accepted(Liveness);
 }
@@ -212,7 +214,7 @@ fn no_message_stays_assigned_to_a_process_that_is_gone() {
     restarted().wait(20).drained().rejected(Liveness, "message 1 of orders is still assigned to a channel of n3");
     let requeued = Observation::Requeued { group: GROUP, message: 1 };
     restarted().tell(N1, requeued).wait(20).drained().accepted(Liveness);
-    // Held by the new process.
+    // The message was assigned after the restart, so the new process holds it.
     run()
         .down(N3, NodeDown::Killed)
         .up(N3)
@@ -224,7 +226,8 @@ fn no_message_stays_assigned_to_a_process_that_is_gone() {
         .accepted(Liveness);
 }
 
-/// n3 is down from now on, and holds message 1; n1 leads, and has something committed half a minute later.
+/// Returns a history in which n1 leads and n3 loses power while it holds message 1. Six seconds later, n1 applies an
+/// entry with the effects `given_back`.
 fn exiled(given_back: &[Observation]) -> Story {
     let assigned = Observation::Assigned { group: GROUP, message: 1, owner: N3, channel: 1, consumer: None, count: 0 };
     let first: &[Observation] = &[enqueued(1), assigned];
@@ -240,7 +243,7 @@ fn what_a_node_holds_that_is_gone_goes_back_while_another_one_leads() {
     let kept = "message 1 of orders still belonged to n3";
     much_later(exiled(&[])).rejected(Liveness, kept);
     much_later(exiled(&[requeued(1)])).is(Liveness, InvariantVerdict::Undecided);
-    // It was not gone for long enough, or is back, or nobody led all the time.
+    // No violation if n3 was down only briefly, has restarted, or the group had no continuous leader.
     exiled(&[]).tell(N1, committed(3, 1)).healed().is(Liveness, InvariantVerdict::Undecided);
     much_later(exiled(&[]).up(N3)).is(Liveness, InvariantVerdict::Undecided);
     let stepped = Observation::SteppedDown { group: GROUP, term: Term(1) };
@@ -256,15 +259,17 @@ fn a_leader_that_could_not_count_the_time_owes_nothing_for_it() {
     let slowed = |story: Story, node| story.event(EventKind::Slowed { node });
     let up_to_speed = |story: Story, node| story.event(EventKind::UpToSpeed { node });
     let held = |node| commit(slowed(exiled(&[]), node).wait(16), 3);
-    // Its process was paused, or its clock stood; and it commits something right after, or meanwhile.
+    // Time does not count while the leader is paused or its clock is stopped, even if it commits during or just after
+    // that period.
     let free = commit(up_to_speed(held(N1), N1), 4);
     free.healed().is(Liveness, InvariantVerdict::Undecided);
     commit(up_to_speed(held(N1), N1).wait(12), 4).healed().rejected(Liveness, kept);
-    // Another node's time is another matter.
+    // Slowing a follower does not excuse the leader.
     held(N2).healed().rejected(Liveness, kept);
 }
 
-/// con-1 consumes through channel 7 of n1, and has acked all it had; what its queue then did is `dropped`.
+/// Returns a healed history in which con-1 consumes one message on channel 7 of n1 and acks it if `credit_back`. The
+/// queue then applies the effects `dropped`.
 fn consuming(dropped: &[Observation], credit_back: bool) -> Story {
     consumed(dropped, credit_back).healed().wait(20)
 }
@@ -292,9 +297,9 @@ fn a_consumer_that_lives_and_has_credit_is_not_forgotten() {
     consuming(&dropped, true).drained().rejected(Liveness, "con-1 consumed from orders through n1");
     consuming(&[], true).drained().accepted(Liveness);
     consuming(&[detached, again], true).drained().accepted(Liveness);
-    // It still holds what it may hold.
+    // The consumer has no prefetch credit left.
     consuming(&dropped, false).drained().accepted(Liveness);
-    // Dropped a moment before it is due: its node has yet to hear of it.
+    // The consumer was detached just before the deadline, so its node may not know yet.
     let late = |after| {
         let story = consumed(&[], true).healed().wait(after).tell(N1, dropped[0].clone()).tell(N1, applied(3, 1, 3, 3));
         [N2, N3].into_iter().fold(story, |story, node| story.tell(node, snapshot(3, 1, 3))).wait(20).drained()
@@ -309,12 +314,12 @@ fn a_group_that_one_node_has_closed_must_still_have_a_leader_and_be_kept() {
     let stepped = || run().tell(N1, Observation::SteppedDown { group: GROUP, term: Term(1) });
     let end = |story: Story| story.healed().wait(20).drained();
     end(closed(stepped(), N2)).rejected(Liveness, "orders had no leader since");
-    // Its leader closed it.
+    // The leader closed the group.
     end(closed(run(), N1)).rejected(Liveness, "orders had no leader since");
-    end(closed(run(), N2)).rejected(Liveness, "n2, which runs, had applied only up to 0");
-    // Its log says that it was deleted. The others have yet to hear of it, or never had it.
+    end(closed(run(), N2)).rejected(Liveness, "n2, which is running, had applied only up to 0");
+    // The log records that the queue was deleted, so the other replicas need no leader.
     let ended = stepped().tell(N1, Observation::QueueEnded { group: GROUP });
     end(closed(ended, N1)).accepted(Liveness);
-    // It was deleted.
+    // All nodes closed the group, which means that the queue was deleted.
     end([N1, N2, N3].into_iter().fold(stepped(), closed)).accepted(Liveness);
 }

@@ -1,4 +1,4 @@
-//! A queue of one message as a lock: who has it in broker state, and who believes to.
+//! Tests for a one-message queue used as a lock, comparing the broker's holder with the clients' view.
 
 use Invariant::{Lock, SingleOwner};
 use ferret_reports::InvariantVerdict;
@@ -11,7 +11,7 @@ fn locked(mut story: Story) -> Story {
     story
 }
 
-/// Message 1 is numbered by entry 1; what `entries` say follows.
+/// Returns the history of a lock queue whose first log entry enqueues message 1, followed by `entries`.
 fn queue(entries: &[&[Observation]]) -> Story {
     let first: &[Observation] = &[enqueued(1)];
     locked(told_by(story().tell(N1, opened()), N1, &[&[first], entries].concat()))
@@ -29,7 +29,7 @@ fn two_clients_that_are_given_the_lock_at_once_are_reported() {
 #[test]
 fn a_second_message_in_the_queue_makes_a_second_lock() {
     let second = |given: &[Observation]| queue(&[&[enqueued(2), assigned(1, 7, None, 0)], given]);
-    // Each message has one owner. The lock has two.
+    // Each message has a single owner, but the lock has two holders.
     let two = second(&[assigned(2, 8, None, 0)]);
     two.accepted(SingleOwner);
     two.rejected(Lock, "channel 8 of n1 was given it");
@@ -46,7 +46,7 @@ fn a_queue_that_is_no_lock_may_have_many_holders() {
 
 #[test]
 fn two_halves_that_go_on_by_themselves_share_the_lock() {
-    // n1 and n3 agree on the first entry; then each applies an entry of its own.
+    // n1 and n3 agree on the first entry, then apply different second entries.
     let halves = |other: &[Observation]| {
         let story = queue(&[]).tell(N3, enqueued(1)).tell(N3, applied(1, 1, 1, 1));
         let story = story.tell(N1, assigned(1, 7, None, 0)).tell(N1, applied(2, 1, 2, 2));
@@ -54,7 +54,7 @@ fn two_halves_that_go_on_by_themselves_share_the_lock() {
         story.tell(N3, applied(2, 2, 92, 3))
     };
     halves(&[assigned(1, 8, None, 0)]).rejected(Lock, "and n3, which had applied other entries, gave it to channel 8");
-    // Different logs alone are a matter of other invariants.
+    // Diverged logs without a second holder are left to other invariants.
     halves(&[]).is(Lock, InvariantVerdict::Undecided);
     halves(&[assigned(1, 7, None, 0)]).is(Lock, InvariantVerdict::Undecided);
 }
@@ -72,9 +72,9 @@ fn a_cut_off_holder_that_believes_to_have_the_lock_is_overlap_and_only_counted()
     let story = queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)]]);
     let story = story.put(m(1)).fresh(CON, m(1)).again(CON_2, m(1)).wait(2).lost(CON).give_back(CON_2, 1);
     let result = story.is(Lock, InvariantVerdict::Holds);
-    let remark = result.explanation.expect("the overlap is told");
-    assert!(remark.starts_with("1 times a client had the lock") && remark.contains("2.001 s in all"), "{remark}");
-    // One after the other.
+    let remark = result.explanation.expect("the overlap is reported");
+    assert!(remark.starts_with("1 times a client had the lock") && remark.contains("2.001 s in total"), "{remark}");
+    // The clients hold the lock in sequence, so no overlap is reported.
     let story = queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)]]);
     let story = story.put(m(1)).fresh(CON, m(1)).give_back(CON, 1).again(CON_2, m(1)).give_back(CON_2, 1);
     assert_eq!(story.is(Lock, InvariantVerdict::Holds).explanation, None);

@@ -1,4 +1,4 @@
-//! For each checker, histories that it must reject and near twins that it must accept.
+//! For each checker, histories that it must reject and nearly identical histories that it must accept.
 
 mod amnesia;
 mod bookkeeping;
@@ -44,12 +44,12 @@ const GROUP: GroupId = GroupId(2);
 const ORDERS: QueueId = QueueId(0);
 const OTHER: QueueId = QueueId(1);
 
-/// Channels that are open from the start, each of the client of the same number; the publishers' are 0 and 1.
+/// Channels 0 to 3 are open from the start, and channel N belongs to client N. Channels 0 and 1 are the publishers'.
 const PUB: ChannelId = ChannelId(0);
 const CON: ChannelId = ChannelId(2);
 const CON_2: ChannelId = ChannelId(3);
 
-/// The first attempt of `sequence` by pub-1.
+/// Returns the id of pub-1's first attempt to publish `sequence`.
 fn m(sequence: u64) -> MessageId {
     MessageId { publisher: ClientId(0), sequence, attempt: 1 }
 }
@@ -58,12 +58,12 @@ fn retry(sequence: u64, attempt: u32) -> MessageId {
     MessageId { attempt, ..m(sequence) }
 }
 
-/// By pub-2.
+/// Returns the id of pub-2's first attempt to publish `sequence`.
 fn m2(sequence: u64) -> MessageId {
     MessageId { publisher: ClientId(1), ..m(sequence) }
 }
 
-/// A history in the making: one event per millisecond.
+/// A builder for test histories. Each event advances time by one millisecond.
 struct Story {
     history: History,
     now: u64,
@@ -97,7 +97,7 @@ impl Story {
         self
     }
 
-    /// Lets time pass.
+    /// Advances time without recording an event.
     fn wait(mut self, seconds: u64) -> Self {
         self.now += seconds * 1_000_000_000;
         self
@@ -107,7 +107,7 @@ impl Story {
         self.event(EventKind::ChannelOpened { client: ClientId(client), channel, node, connection: Connection::New })
     }
 
-    /// By its client's own fault, which needs no other to explain it.
+    /// Records that `channel` is lost in a client crash, which the checkers accept without a fault.
     fn lost(self, channel: ChannelId) -> Self {
         self.lost_by(channel, "the client crashed")
     }
@@ -116,7 +116,7 @@ impl Story {
         self.event(EventKind::ChannelLost { channel, reason: reason.to_owned() })
     }
 
-    /// Fault 0 begins, and may harm these.
+    /// Records the start of fault 0, which affects `victims`.
     fn hit(self, victims: &[Victim]) -> Self {
         let began = self.event(EventKind::FaultBegan { fault: 0 });
         victims.iter().fold(began, |story, &victim| story.event(EventKind::FaultHits { fault: 0, victim }))
@@ -143,7 +143,7 @@ impl Story {
         self.outcome(message, PublishOutcome::Confirmed)
     }
 
-    /// Published and confirmed.
+    /// Records a publish and its confirm.
     fn put(self, message: MessageId) -> Self {
         self.publish(message).confirm(message)
     }
@@ -190,7 +190,7 @@ impl Story {
         self.event(EventKind::GetReply { channel, queue: ORDERS, delivery })
     }
 
-    /// A redelivery with its count.
+    /// Records a redelivery with delivery count `count`.
     fn again_for(mut self, channel: ChannelId, message: MessageId, count: u32) -> Self {
         let delivery = Delivery { delivery_count: Some(count), ..self.delivery(channel, Some(message), true) };
         self.event(EventKind::Deliver { channel, queue: ORDERS, delivery })
@@ -220,7 +220,7 @@ impl Story {
         self.event(EventKind::NodeDown { node, how })
     }
 
-    /// The machine goes dark and comes back with an empty disk.
+    /// Records that `node` loses power and restarts with an empty disk.
     fn wiped(self, node: NodeId) -> Self {
         self.down(node, NodeDown::PowerLost).event(EventKind::SyncedDataLost { node }).up(node)
     }
@@ -258,7 +258,7 @@ impl Story {
         assert!(self.is(invariant, InvariantVerdict::Holds).checked > 0);
     }
 
-    /// Violated, and the sentence has `text` in it.
+    /// Asserts that `invariant` is violated, with a witness and an explanation that contains `text`.
     #[track_caller]
     fn rejected(&self, invariant: Invariant, text: &str) -> InvariantResult {
         let result = self.is(invariant, InvariantVerdict::Violated);
@@ -270,7 +270,7 @@ impl Story {
     }
 }
 
-/// Observations of the queue's group.
+/// Returns the observation that a node opened the Raft group of `orders`.
 fn opened() -> Observation {
     Observation::GroupOpened { group: GROUP, queue: "orders".to_owned() }
 }
@@ -295,7 +295,7 @@ fn snapshot(index: u64, term: u64, state_hash: u64) -> Observation {
     Observation::SnapshotInstalled { group: GROUP, index: LogIndex(index), term: Term(term), state_hash }
 }
 
-/// To channel `channel` of n1, or to a consumer of it.
+/// Returns the observation that `message` is assigned to `channel` of n1. `consumer` is `None` for a get.
 fn assigned(message: u64, channel: u64, consumer: Option<u64>, count: u32) -> Observation {
     Observation::Assigned { group: GROUP, message, owner: N1, channel, consumer, count }
 }
@@ -316,7 +316,7 @@ fn delivered(message: u64, channel: u64, count: u32, tag: u64) -> Observation {
     Observation::Delivered { group: GROUP, message, channel, count, tag }
 }
 
-/// Everything that `entries` did, told by one replica: the first entry has index 1.
+/// Records that `node` applies `entries`, starting at index 1. Each entry is given as the list of its effects.
 fn told_by(story: Story, node: NodeId, entries: &[&[Observation]]) -> Story {
     (1..).zip(entries).fold(story, |story, (index, facts)| {
         let story = facts.iter().fold(story, |story, fact| story.tell(node, fact.clone()));

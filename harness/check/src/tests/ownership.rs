@@ -1,4 +1,4 @@
-//! Who owns a message, how often it was put back, and who starves.
+//! Tests for message ownership, delivery counts and consumer starvation.
 
 use Invariant::*;
 use ferret_reports::InvariantVerdict;
@@ -6,7 +6,7 @@ use warren_platform::Observation;
 
 use super::*;
 
-/// Message 1 is numbered by entry 1; what `entries` say follows.
+/// Returns a history whose first log entry enqueues message 1, followed by `entries`.
 fn queue(entries: &[&[Observation]]) -> Story {
     let first: &[Observation] = &[enqueued(1)];
     told_by(story().tell(N1, opened()), N1, &[&[first], entries].concat())
@@ -16,9 +16,9 @@ fn queue(entries: &[&[Observation]]) -> Story {
 fn a_message_that_is_given_away_after_its_settle_committed_is_reported() {
     let given = |last: &[Observation]| queue(&[&[assigned(1, 7, None, 0)], &[settled(1)], last]);
     given(&[assigned(1, 8, None, 0)]).rejected(NoAckResurrection, "was settled at");
-    given(&[requeued(1)]).rejected(NoAckResurrection, "and put back at");
+    given(&[requeued(1)]).rejected(NoAckResurrection, "and requeued at");
     given(&[]).accepted(NoAckResurrection);
-    // Before the settle it may come back.
+    // A message may be requeued and reassigned before it is settled.
     queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, 1)], &[settled(1)]])
         .accepted(NoAckResurrection);
 }
@@ -30,7 +30,8 @@ fn what_another_replica_tells_of_the_same_entries_is_the_same_and_nothing_new() 
     for invariant in [NoAckResurrection, SingleOwner, DeliveryCount] {
         story.accepted(invariant);
     }
-    // Also after a restart, from the beginning; what the crash cut off counts for nothing.
+    // Replaying the log after a restart is not a duplicate either. Effects of an entry interrupted by the crash are
+    // ignored.
     let story = story.tell(N2, assigned(1, 8, None, 0)).down(N2, NodeDown::Killed).up(N2);
     told_by(story, N2, &entries).accepted(NoAckResurrection);
     let resurrected = told_by(told_by(super::story(), N1, &entries), N2, &entries);
@@ -45,7 +46,7 @@ fn a_message_that_is_sent_to_a_client_again_after_its_settle_committed_is_report
         again.into_iter().fold(story, |story, again| story.tell(N1, again))
     };
     sent(Some(delivered(1, 7, 0, 2))).rejected(NoAckResurrection, "sent it again at");
-    sent(Some(delivered(1, 9, 1, 1))).rejected(NoAckResurrection, "had not been given it");
+    sent(Some(delivered(1, 9, 1, 1))).rejected(NoAckResurrection, "it was not assigned");
     sent(None).accepted(NoAckResurrection);
 }
 
@@ -70,7 +71,7 @@ fn a_message_that_is_given_to_a_second_owner_before_the_first_is_done_is_reporte
 #[test]
 fn a_client_that_is_sent_what_its_channel_was_not_given_is_reported() {
     let sent = |channel| queue(&[&[assigned(1, 7, None, 0)]]).tell(N1, delivered(1, channel, 0, 1));
-    sent(8).rejected(SingleOwner, "which had not been given it");
+    sent(8).rejected(SingleOwner, "to which it was not assigned");
     sent(7).accepted(SingleOwner);
 }
 
@@ -84,8 +85,8 @@ fn a_cut_off_client_that_still_holds_a_message_is_overlap_and_only_counted() {
 #[test]
 fn a_requeue_that_does_not_raise_the_count_is_reported() {
     let again = |count| queue(&[&[assigned(1, 7, None, 0)], &[requeued(1)], &[assigned(1, 8, None, count)]]);
-    again(0).rejected(DeliveryCount, "had been put back 1 times");
-    // That alone makes nobody share it.
+    again(0).rejected(DeliveryCount, "had been requeued 1 times");
+    // A wrong delivery count does not violate single ownership.
     again(0).tell(N1, delivered(1, 8, 0, 1)).accepted(SingleOwner);
     again(2).rejected(DeliveryCount, "with a delivery count of 2");
     again(1).accepted(DeliveryCount);
@@ -98,10 +99,10 @@ fn what_no_client_has_seen_was_never_given_away() {
         queue(&[&[assigned(1, 7, None, 0)], &[unseen(), requeued(1)], &[assigned(1, 8, None, count), settled(1)]])
     };
     again(0).accepted(DeliveryCount);
-    again(1).rejected(DeliveryCount, "had been put back 0 times");
-    // Unless its client has got it all the same.
+    again(1).rejected(DeliveryCount, "had been requeued 0 times");
+    // It is a violation if the node does deliver the assignment that it reported as unseen.
     again(0).tell(N1, delivered(1, 8, 0, 1)).accepted(NoAckResurrection);
-    again(0).tell(N1, delivered(1, 7, 0, 1)).rejected(NoAckResurrection, "which had not been given it");
+    again(0).tell(N1, delivered(1, 7, 0, 1)).rejected(NoAckResurrection, "to which it was not assigned");
 }
 
 #[test]
@@ -120,9 +121,9 @@ fn a_count_that_falls_or_stands_still_in_the_eyes_of_clients_is_reported() {
     let seen = || queue(&[&[assigned(1, 7, None, 0)]]).put(m(1)).subscribe(CON, 0).subscribe(CON_2, 0);
     seen().again_for(CON, m(1), 2).again_for(CON_2, m(1), 2).rejected(DeliveryCount, "with a delivery count of 2, and");
     seen().again_for(CON, m(1), 2).again_for(CON, m(1), 1).rejected(DeliveryCount, "at 0.");
-    // On two channels the later one may have overtaken the earlier.
+    // On different channels, the later delivery may arrive first.
     seen().again_for(CON, m(1), 2).again_for(CON_2, m(1), 1).accepted(DeliveryCount);
-    // Unless it certainly was dispatched later.
+    // A lower count is a violation if that delivery is known to have been dispatched later.
     let reset = |count| seen().again_for(CON, m(1), 2).put(m(2)).fresh(CON_2, m(2)).again_for(CON_2, m(1), count);
     reset(1).rejected(DeliveryCount, "con-2");
     reset(3).accepted(DeliveryCount);
@@ -147,7 +148,7 @@ fn what_cannot_be_told_after_a_majority_lost_its_disks_is_excused_and_what_could
         wiped(torn(whole())).is(invariant, InvariantVerdict::Undecided);
         torn(whole()).is(invariant, InvariantVerdict::Undecided);
     }
-    // What was broken before the loss is not excused by what cannot be told after it.
+    // A violation before the data loss is still reported, even though the logs diverge afterwards.
     let shared = || queue(&[&[assigned(1, 7, None, 0)], &[assigned(1, 8, None, 0)]]).tell(N2, applied(1, 1, 1, 1));
     torn(wiped(shared())).rejected(SingleOwner, "message 1");
 }
@@ -191,7 +192,7 @@ fn consumers_with_credit_take_turns() {
     turns(None, [1, 1, 2]).rejected(Liveness, "gave message 2 at");
     turns(None, [2, 1, 1]).rejected(Liveness, "gave message 3 at");
     turns(None, [1, 2, 1]).accepted(Liveness);
-    // The other one has its hands full.
+    // The other consumer is at its prefetch limit.
     turns(Some(1), [2, 1, 1]).accepted(Liveness);
 }
 
@@ -207,14 +208,14 @@ fn nothing_stays_with_a_node_whose_clients_have_all_left() {
     let consuming = [settled(1), attached(1, None)];
     held(&consuming).wait(20).drained().rejected(Liveness, "orders still serves a consumer of channel 7 of n1");
     held(&[&consuming[..], &[detached]].concat()).wait(20).drained().accepted(Liveness);
-    // Where it is known whose channel that was, its end is all that the witness needs.
+    // If the channel's client is known, the witness contains only the loss of the channel.
     let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
     let known = story().tell(N1, told).opened(2, ChannelId(9), N1).tell(N1, opened()).tell(N1, leader(1));
     let known = [N1, N2, N3].into_iter().fold(known, |story, node| told_by(story, node, &[&[attached(1, None)]]));
     let left = known.hit(&[Victim::Node(N1)]).over().healed().lost(PUB).lost(CON).lost(ChannelId(9));
     let result = left.wait(20).drained().rejected(Liveness, "channel 7 of n1 at the end, although con-1 left it at");
     assert_eq!(result.witness.len(), 1, "{:?}", result.witness);
-    // The clients left a moment ago.
+    // The last client disconnected too recently for cleanup to be overdue.
     held(&[]).wait(6).lost(CON_2).opened(2, ChannelId(9), N1).lost(ChannelId(9)).drained().accepted(Liveness);
 }
 
@@ -223,7 +224,7 @@ fn what_disks_lose_under_nodes_that_run_on_excuses_nothing() {
     let rot = |story: Story, node| story.event(EventKind::SyncedDataLost { node });
     let rotten = || rot(rot(story().put(m(1)), N1), N2);
     rotten().healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    // They have it in mind until they end.
+    // Disk corruption counts as data loss only after the process exits, because the data is still in memory.
     let end = |story: Story, node| story.down(node, NodeDown::Killed).up(node);
     end(rotten(), N1).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
     end(end(rotten(), N1), N2).healed().wait(20).drained().is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
@@ -237,11 +238,11 @@ fn a_majority_that_lost_what_it_had_synced_owes_nothing() {
     both.is(NoConfirmedLoss, InvariantVerdict::NotRecoverable);
     both.is(Liveness, InvariantVerdict::NotRecoverable);
     wiped(lost(), N1).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    // The first one is whole again before the second one loses its disk.
+    // n1 catches up before n2 loses its disk.
     let whole = |group| Observation::Whole { group, index: LogIndex(1) };
     let again = wiped(lost(), N1).tell(N1, whole(GroupId::META)).tell(N1, whole(GROUP));
     wiped(again, N2).healed().wait(20).drained().rejected(NoConfirmedLoss, "pub-1/1");
-    // In the metadata only: of the queue's voters, two lack what they had.
+    // n1 has caught up only in the metadata group, so two of the queue's voters are missing data.
     let voters = vec![N1, N2, N3];
     let counts = Observation::Members { group: GROUP, index: LogIndex(1), voters: voters.into(), learners: [].into() };
     let members = |story: Story, node| story.tell(node, opened()).tell(node, counts.clone());

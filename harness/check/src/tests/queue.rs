@@ -1,4 +1,4 @@
-//! Order of the queue: linearizability and requeues.
+//! Tests for queue order: linearizability and the position of requeued messages.
 
 use Invariant::*;
 use ferret_reports::InvariantVerdict;
@@ -22,7 +22,7 @@ fn a_channel_receives_in_order_of_dispatch() {
     let two = || story().subscribe(CON, 0).subscribe(CON_2, 0).put(m(1)).put(m2(1));
     // con-2's message may have been dispatched at any time since it was published.
     two().fresh(CON, m2(1)).fresh(CON_2, m(1)).accepted(QueueLinearizable);
-    // A third message on that channel, published after the first receipt, shows that it was dispatched later.
+    // con-2 first receives a message published after con-1's delivery, which proves that pub-1/1 was dispatched later.
     let later = two().fresh(CON, m2(1)).put(m2(2)).fresh(CON_2, m2(2)).fresh(CON_2, m(1));
     later.rejected(QueueLinearizable, "could not have been taken before");
 }
@@ -40,7 +40,7 @@ fn an_unremoved_publish_followed_by_an_empty_get_is_rejected() {
     // If the publish was never confirmed, it may never have happened.
     let unknown = story().publish(m(1)).outcome(m(1), PublishOutcome::Unknown);
     unknown.put(m(2)).ask(CON).got(CON, m(2)).ask(CON).got_nothing(CON).accepted(QueueLinearizable);
-    // If someone may have taken it without our seeing it, the queue may have been empty.
+    // An unanswered get or a consumer may have taken the message unobserved, so the queue may have been empty.
     let taken = story().put(m(1)).ask(CON_2).lost(CON_2).ask(CON).got_nothing(CON);
     taken.accepted(QueueLinearizable);
     story().put(m(1)).subscribe(CON_2, 1).ask(CON).got_nothing(CON).accepted(QueueLinearizable);
@@ -62,7 +62,7 @@ fn several_messages_together_keep_a_queue_from_being_empty() {
 #[test]
 fn messages_held_unacked_are_not_in_the_queue() {
     story().put(m(1)).ask(CON).got(CON, m(1)).ask(CON_2).got_nothing(CON_2).accepted(QueueLinearizable);
-    // Given back, it is in the queue again; but when, only the broker knows.
+    // Clients cannot know when a requeue takes effect, so an empty get after the nack is legal.
     let back = story().put(m(1)).ask(CON).got(CON, m(1)).give_back(CON, 1).ask(CON_2).got_nothing(CON_2);
     back.ask(CON_2).got_again(CON_2, m(1)).accepted(QueueLinearizable);
 }
@@ -96,7 +96,7 @@ fn told(observations: &[Observation]) -> Story {
 fn a_later_message_is_never_assigned_while_a_requeued_one_is_ready() {
     told(&[assigned(1), assigned(2), requeued(1), assigned(3)]).rejected(RequeueOrder, "message 1");
     told(&[assigned(1), assigned(2), requeued(1), assigned(1), assigned(3)]).accepted(RequeueOrder);
-    // Put back only after the later one was given away.
+    // Message 1 was requeued only after message 3 was assigned.
     told(&[assigned(1), assigned(2), assigned(3), requeued(1), assigned(1)]).accepted(RequeueOrder);
     told(&[assigned(1), requeued(1), Observation::Settled { group: GROUP, message: 1 }, assigned(2)])
         .accepted(RequeueOrder);
@@ -120,11 +120,11 @@ fn a_replay_after_a_restart_or_a_snapshot_starts_anew() {
     let before = || told(&[assigned(1), assigned(2), requeued(1)]);
     before().down(N1, NodeDown::Killed).up(N1).tell(N1, assigned(2)).accepted(RequeueOrder);
     before().tell(N1, snapshot(9, 1, 0)).tell(N1, assigned(3)).accepted(RequeueOrder);
-    // Another node's stream is another replay.
+    // Each node's observations are checked separately.
     before().tell(N2, assigned(3)).accepted(RequeueOrder);
 }
 
-/// con-1 alone takes from the queue; it has received messages 1 and 2.
+/// Returns a history in which con-1 is the only consumer and has received messages 1 and 2.
 fn alone() -> Story {
     story().put(m(1)).put(m(2)).put(m(3)).subscribe(CON, 2).fresh(CON, m(1)).fresh(CON, m(2))
 }
@@ -134,7 +134,7 @@ fn what_a_lone_consumer_gave_back_comes_back_in_order() {
     let back = || alone().give_back(CON, 1).give_back(CON, 2);
     back().again(CON, m(2)).again(CON, m(1)).rejected(RequeueOrder, "gave pub-1/1 back");
     back().again(CON, m(1)).again(CON, m(2)).accepted(RequeueOrder);
-    // Given back in the other order, the second may have left before the first was there.
+    // If message 2 is requeued first, it may be redelivered before message 1 is requeued.
     alone().give_back(CON, 2).give_back(CON, 1).again(CON, m(2)).again(CON, m(1)).accepted(RequeueOrder);
 }
 
@@ -149,7 +149,7 @@ fn a_get_after_a_requeue_returns_the_requeued_message() {
     let back = || story().put(m(1)).put(m(2)).ask(CON).got(CON, m(1)).give_back(CON, 1);
     back().ask(CON).got(CON, m(2)).rejected(RequeueOrder, "received pub-1/2 first");
     back().ask(CON).got_again(CON, m(1)).accepted(RequeueOrder);
-    // The get was sent before the message was given back.
+    // The get was sent before the message was requeued.
     let early = story().put(m(1)).put(m(2)).subscribe(CON, 1).fresh(CON, m(1)).ask(CON).give_back(CON, 1);
     early.got(CON, m(2)).accepted(RequeueOrder);
 }

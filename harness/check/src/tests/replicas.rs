@@ -1,4 +1,4 @@
-//! Raft's promises and what survives a restart.
+//! Tests for Raft's safety properties and for durability across restarts.
 
 use Invariant::*;
 use ferret_reports::InvariantVerdict;
@@ -11,7 +11,7 @@ fn two_leaders_of_one_group_in_one_term_are_reported() {
     let voted = |candidate| Observation::VoteGranted { group: GROUP, term: Term(3), candidate };
     let story = story().tell(N1, opened()).tell(N3, voted(N1)).tell(N1, leader(3)).down(N3, NodeDown::Killed).up(N3);
     let result = story.tell(N3, voted(N2)).tell(N2, leader(3)).rejected(OneLeaderPerTerm, "n2 became its leader in");
-    // Both votes, the crash between them, both elections.
+    // The witness has both votes, the crash between them, and both elections.
     assert_eq!(result.witness.len(), 5);
 }
 
@@ -59,14 +59,15 @@ fn compaction_and_snapshots_do_not_make_entries_missing() {
 
 #[test]
 fn a_snapshot_that_is_told_of_after_entries_beyond_it_takes_none_of_them_away() {
-    // n3's own log was another; it appends behind the snapshot before the snapshot is durable.
+    // n3's log had diverged. n3 appends an entry after the snapshot index before the snapshot is durable.
     let story = one_committed().tell(N3, appended(1, 0, 90)).tell(N3, appended(2, 1, 11)).tell(N3, snapshot(1, 1, 0));
     story.tell(N1, committed(2, 1)).tell(N3, leader(2)).accepted(CommittedStays);
 }
 
 #[test]
 fn what_a_snapshot_under_way_is_about_to_replace_is_not_committed() {
-    // n3 led an older term alone. The snapshot raises its commit index at once, and its log is replaced a sync later.
+    // n3 has uncommitted entries from an older term. The snapshot raises its commit index immediately, but replaces its
+    // log only after an fsync.
     let stale = || one_committed().tell(N3, appended(1, 0, 90)).tell(N3, appended(2, 0, 91));
     stale().tell(N3, committed(2, 1)).tell(N3, snapshot(2, 1, 0)).accepted(CommittedStays);
     stale().tell(N3, committed(3, 1)).tell(N3, snapshot(3, 1, 0)).accepted(CommittedStays);
@@ -112,7 +113,7 @@ fn restart(story: Story, how: NodeDown, found: Observation) -> Story {
 fn what_a_node_keeps_in_its_new_life_it_did_not_promise_in_the_old_one() {
     let persisted = Observation::Persisted { group: GROUP, last: LogIndex(6) };
     let acknowledged = Observation::AppendAcknowledged { group: GROUP, term: Term(1), index: LogIndex(6) };
-    // It ended before it had promised anything, and begins with a snapshot from its leader.
+    // n1 crashes before it persists or acknowledges anything, then restarts from the leader's snapshot.
     let unwritten = || story().tell(N1, opened()).tell(N1, appended(1, 1, 7));
     let anew = |story| restart(story, NodeDown::Killed, snapshot(6, 1, 9)).tell(N1, persisted.clone());
     anew(unwritten()).tell(N1, acknowledged.clone()).is(Durability, InvariantVerdict::Vacuous);
@@ -267,10 +268,10 @@ fn a_group_that_one_node_closes_alone_is_forgotten() {
     let goes_on = |story: Story| story.tell(N1, committed(2, 1));
     let forgot = "n2 acknowledged or voted in orders at 0.014 s, and forgot the group at 0.015 s";
     goes_on(promised(&all).tell(N2, closed())).rejected(Durability, forgot);
-    // The queue was deleted: the others close it too, sooner or later.
+    // If the leader also closes the group, before or after n2, the queue was deleted.
     goes_on(promised(&all).tell(N2, closed())).tell(N1, closed()).is(Durability, InvariantVerdict::Vacuous);
     promised(&all).tell(N1, closed()).tell(N2, closed()).is(Durability, InvariantVerdict::Vacuous);
-    // It is no member any more, or was the only one.
+    // n2 may close the group if it is no longer a member or was the only member.
     goes_on(promised(&[N1, N3]).tell(N2, closed())).is(Durability, InvariantVerdict::Vacuous);
     promised(&[N2]).tell(N2, closed()).is(Durability, InvariantVerdict::Vacuous);
 }

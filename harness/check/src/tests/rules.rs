@@ -1,4 +1,4 @@
-//! What queues do by themselves: dead letters, time to live, limits, priorities, one active consumer.
+//! Tests for queue arguments: dead-lettering, TTL, length limits, priorities and single active consumer.
 
 use Invariant::*;
 use ferret_history::{Publishing, QueueRules};
@@ -7,13 +7,13 @@ use warren_platform::{Observation, Reason};
 
 use super::*;
 
-/// The same story, in which `orders` has such rules.
+/// Sets the rules of the `orders` queue in `story`.
 fn with(rules: QueueRules, mut story: Story) -> Story {
     story.history.rules = vec![rules, QueueRules::default()];
     story
 }
 
-/// `orders` gives up to `other`.
+/// Returns rules that dead-letter to the `other` queue.
 fn letters() -> QueueRules {
     QueueRules { dead_letters: Some(OTHER), ..QueueRules::default() }
 }
@@ -35,7 +35,7 @@ impl Story {
         self.event(EventKind::Settle { channel, tag, settle: Settle::Reject { requeue: false } })
     }
 
-    /// `message` comes out of `other`, where `orders` had sent it.
+    /// Records a delivery from `other` of a message that `orders` dead-lettered.
     fn came_dead(mut self, channel: ChannelId, message: MessageId, reason: Reason) -> Self {
         let delivery = self.delivery(channel, Some(message), false);
         let got = self.event(EventKind::Deliver { channel, queue: OTHER, delivery });
@@ -47,7 +47,7 @@ impl Story {
     }
 }
 
-/// con-1 gets pub-1/1 and rejects it for good, and its queue gives it up.
+/// Returns a history in which con-1 rejects pub-1/1 without requeue and the queue dead-letters it.
 fn rejected_for_good() -> Story {
     let story = refused().tell(N1, given_up(1, Reason::Rejected));
     story.tell(N1, applied(2, 1, 2, 2))
@@ -67,7 +67,7 @@ fn what_is_rejected_once_the_queue_is_deleted_goes_with_it() {
     let late = ended().tell(N1, given_up(1, Reason::Rejected)).tell(N1, applied(3, 1, 3, 3));
     late.last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
     let early = rejected_for_good().tell(N1, Observation::QueueEnded { group: GROUP }).tell(N1, applied(3, 1, 3, 3));
-    early.last_round().drained().rejected(DeadLetter, "never came to");
+    early.last_round().drained().rejected(DeadLetter, "never reached the dead-letter queue");
 }
 
 #[test]
@@ -80,21 +80,21 @@ fn a_dead_letter_that_a_full_queue_refuses_goes_with_its_own_queue() {
         story.wait(5).tell(N1, Observation::GroupClosed { group: GROUP }).last_round().drained()
     };
     deleted(true).is(DeadLetter, InvariantVerdict::Vacuous);
-    deleted(false).rejected(DeadLetter, "never came to");
+    deleted(false).rejected(DeadLetter, "never reached the dead-letter queue");
 }
 
 #[test]
 fn what_is_given_up_must_arrive_where_dead_letters_go() {
     let lost = || rejected_for_good().last_round().drained();
-    lost().rejected(DeadLetter, "it never came to other");
+    lost().rejected(DeadLetter, "it never reached the dead-letter queue other");
     let arrived = || rejected_for_good().came_dead(CON_2, m(1), Reason::Rejected);
     arrived().last_round().drained().accepted(DeadLetter);
-    // At least once.
+    // Dead-lettering is at-least-once, so a duplicate is allowed.
     let twice = arrived().came_dead(CON_2, m(1), Reason::Rejected).last_round().drained();
     twice.accepted(DeadLetter);
     twice.accepted(NoFreshDuplicate);
     twice.accepted(NoPhantom);
-    // Nobody has looked for it.
+    // Without a complete drain, a missing dead letter is not a violation.
     rejected_for_good().drain_failed().is(DeadLetter, InvariantVerdict::Vacuous);
     rejected_for_good().last_round().drain_failed().is(DeadLetter, InvariantVerdict::Undecided);
 }
@@ -105,21 +105,21 @@ fn what_is_rejected_comes_back_from_the_queue_where_it_waits() {
         let mut story = rejected_for_good();
         story.history.rules = vec![letters(), QueueRules { dead_letters: Some(ORDERS), ..waits }];
         if unseen {
-            // Back in `orders`, it may have been given up again before anybody saw it.
+            // After returning to `orders`, the message may have been dead-lettered again before any delivery.
             story = story.tell(N1, given_up(9, Reason::DeliveryLimit)).tell(N1, applied(3, 1, 3, 3));
         }
         story.wait(5)
     };
     let for_a_while = || QueueRules { ttl_ms: Some(1_000), ..QueueRules::default() };
     let lost = round(for_a_while(), false).last_round().drained();
-    lost.rejected(DeadLetter, "it never came to other");
+    lost.rejected(DeadLetter, "it never reached the dead-letter queue other");
     let mut back = round(for_a_while(), false);
     let delivery = back.delivery(CON, Some(m(1)), false);
     let back = back.event(EventKind::Deliver { channel: CON, queue: ORDERS, delivery });
     let back = back.event(EventKind::CameDead { channel: CON, from: OTHER, reason: Reason::Expired, count: 1 });
     back.last_round().drained().accepted(DeadLetter);
     round(for_a_while(), true).last_round().drained().accepted(DeadLetter);
-    // The other queue may have dropped it by itself, or still had it when the drain went round for the last time.
+    // The retry queue may have dropped the message on overflow, or still held it during the last drain round.
     let small = QueueRules { length_max: Some(1), ..for_a_while() };
     round(small, false).last_round().drained().is(DeadLetter, InvariantVerdict::Vacuous);
     let slow = QueueRules { ttl_ms: Some(60_000), ..QueueRules::default() };
@@ -128,7 +128,9 @@ fn what_is_rejected_comes_back_from_the_queue_where_it_waits() {
 
 #[test]
 fn a_dead_letter_says_truly_how_it_came() {
-    rejected_for_good().came_dead(CON_2, m(1), Reason::Length).rejected(DeadLetter, "nothing up for that reason");
+    rejected_for_good()
+        .came_dead(CON_2, m(1), Reason::Length)
+        .rejected(DeadLetter, "dead-lettered nothing for that reason");
     let mut elsewhere = rejected_for_good().came_dead(CON_2, m(1), Reason::Rejected);
     elsewhere.history.rules[0].dead_letters = None;
     elsewhere.rejected(DeadLetter, "does not send its dead letters there");
@@ -140,14 +142,14 @@ fn a_confirmed_message_may_end_as_a_dead_letter_or_expire_but_not_vanish() {
     let gone = || with(short.clone(), story()).put(m(1)).wait(1);
     gone().last_round().drained().rejected(NoConfirmedLoss, "pub-1/1");
     gone().came_dead(CON, m(1), Reason::Expired).last_round().drained().accepted(NoConfirmedLoss);
-    // Without a place for dead letters, its log must tell that it has expired.
+    // Without a dead-letter queue, the log must record the expiry.
     let expires = QueueRules { ttl_ms: Some(10), ..QueueRules::default() };
     let told = |facts: &[Observation]| {
         let story = with(expires.clone(), story()).tell(N1, opened()).put(m(1)).wait(1);
         told_by(story, N1, &[&[enqueued(1)], facts]).last_round().drained()
     };
     told(&[given_up(1, Reason::Expired), settled(1)]).accepted(NoConfirmedLoss);
-    told(&[]).rejected(NoConfirmedLoss, "purges and deletes took 0");
+    told(&[]).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
 }
 
 #[test]
@@ -159,8 +161,8 @@ fn a_message_may_come_back_too_often_without_having_reached_anybody() {
         story.last_round().drained()
     };
     told(given_up(1, Reason::DeliveryLimit)).accepted(NoConfirmedLoss);
-    // Whoever had it was there, and settled it.
-    told(detached(7, 1)).rejected(NoConfirmedLoss, "purges and deletes took 0");
+    // Without a delivery-limit observation, the missing message counts as lost.
+    told(detached(7, 1)).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
 }
 
 #[test]
@@ -171,11 +173,11 @@ fn a_message_lives_as_long_as_its_queue_says() {
         let story = story.tell(N1, enqueued(1)).tell(N1, applied(1, 1, 1, 1)).wait(seconds);
         story.tell(N1, fact).tell(N1, applied(2, 1, 2, 2))
     };
-    after(5, assigned(1, 7, None, 0)).rejected(Ttl, "handed out");
+    after(5, assigned(1, 7, None, 0)).rejected(Ttl, "was delivered");
     after(3, assigned(1, 7, None, 0)).accepted(Ttl);
-    after(1, given_up(1, Reason::Expired)).rejected(Ttl, "given up as too old");
+    after(1, given_up(1, Reason::Expired)).rejected(Ttl, "expired early");
     after(3, given_up(1, Reason::Expired)).accepted(Ttl);
-    // Its time begins in the log of its leader, not with its commit.
+    // The TTL starts when the leader appends the message, not when it commits.
     let written = with(lives.clone(), story()).tell(N1, opened()).tell(N1, appended(1, 1, 1)).wait(2);
     let written = written.tell(N1, enqueued(1)).tell(N1, applied(1, 1, 1, 1)).wait(1);
     written.tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2)).accepted(Ttl);
@@ -218,11 +220,11 @@ fn one_consumer_is_served_until_it_is_gone() {
         let first = [enqueued(2), attached(7, 1), attached(8, 1), assigned(1, 7, Some(1), 0)];
         told_by(story, N1, &[&first, between, &[assigned(2, 8, Some(1), 0)]])
     };
-    then(&[]).rejected(SingleActiveConsumer, "while the first was still there");
+    then(&[]).rejected(SingleActiveConsumer, "while the first was still attached");
     then(&[detached(7, 1)]).accepted(SingleActiveConsumer);
 }
 
-/// pub-1's messages have this in common.
+/// Sets the publish options of one publisher in `story`.
 fn published(how: Publishing, mut story: Story) -> Story {
     story.history.publishing = vec![how];
     story
@@ -255,7 +257,7 @@ fn a_dead_letter_may_have_gone_to_a_consumer_without_acks() {
     };
     unseen(Some(1_000), true).is(NoConfirmedLoss, InvariantVerdict::Undecided);
     unseen(Some(1_000), false).rejected(NoConfirmedLoss, "never seen again");
-    // Without a time to live, nothing takes it there.
+    // Without a TTL, the message cannot have reached the dead-letter queue.
     unseen(None, true).rejected(NoConfirmedLoss, "never seen again");
 }
 
@@ -264,8 +266,8 @@ fn what_is_to_come_later_comes_no_earlier() {
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: None, delay_ms: Some(2_000) };
     let put = || published(how.clone(), story()).put(m(1));
     put().wait(3).fresh(CON, m(1)).accepted(Delay);
-    put().wait(1).fresh(CON, m(1)).rejected(Delay, "to come after 2.000 s");
-    // It comes at least once, which is no duplicate.
+    put().wait(1).fresh(CON, m(1)).rejected(Delay, "with a delay of 2.000 s");
+    // Delayed delivery is at-least-once, so a second copy is not a violation.
     let twice = || put().wait(3).fresh(CON, m(1)).fresh(CON_2, m(1));
     twice().accepted(NoFreshDuplicate);
     let at_once = Publishing { delay_ms: None, ..how.clone() };
@@ -284,18 +286,18 @@ fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong_or_it
     let handed_on = [given_up(1, Reason::Expired), settled(1), applied(3, 1, 3, 3)];
     kept(true, &[]).accepted(NoConfirmedLoss);
     kept(false, &[]).rejected(NoConfirmedLoss, "pub-1/1");
-    // A full queue that refuses takes a few at a time.
+    // A full reject-publish queue accepts delayed messages only gradually, so they may still be waiting.
     let for_a_full_queue = |forwards_refused| {
         let rules = QueueRules { length_max: Some(1), refuses: true, forwards_refused, ..QueueRules::default() };
         with(rules, kept(false, &[]))
     };
     for_a_full_queue(false).accepted(NoConfirmedLoss);
     for_a_full_queue(true).rejected(NoConfirmedLoss, "pub-1/1");
-    // It was handed on.
+    // The exchange forwarded the message, so clock skew does not excuse its absence.
     kept(true, &handed_on[..2]).rejected(NoConfirmedLoss, "pub-1/1");
-    // So it was, but after everybody had gone.
+    // The exchange forwarded the message only after the drain, so it is not lost.
     handed_on.iter().fold(kept(true, &[]), |story, fact| story.tell(N1, fact.clone())).accepted(NoConfirmedLoss);
-    // So it is if its queue might have dropped it, had it been there.
+    // Clock skew also excuses a waiting message whose target queue can drop messages.
     let of_a_dropper = |skewed| {
         let mut story = published(how.clone(), with(QueueRules { delivery_limit: Some(9), ..letters() }, story()));
         story.history.rules[0].dead_letters = None;
@@ -311,8 +313,8 @@ fn what_an_exchange_still_keeps_for_later_is_lost_unless_a_clock_was_wrong_or_it
         kept.into_iter().fold(story, |story, fact| story.tell(N1, fact)).wait(9).drained()
     };
     of_a_dropper(true).accepted(NoConfirmedLoss);
-    of_a_dropper(false).rejected(NoConfirmedLoss, "purges and deletes took 0");
-    // Nobody knows what a foreign broker does.
+    of_a_dropper(false).rejected(NoConfirmedLoss, "purges and deletes removed only 0");
+    // An external broker provides no observations, so the verdict is undecided.
     let mut foreign = published(how.clone(), story()).put(m(1)).drained();
     foreign.history.skewed_clocks = true;
     foreign.is(NoConfirmedLoss, InvariantVerdict::Undecided);
@@ -323,7 +325,7 @@ fn a_message_that_its_publisher_lets_expire_is_not_handed_out_afterwards_and_may
     let how = Publishing { client: m(1).publisher, taken_by: None, ttl_ms: Some(2_000), delay_ms: None };
     let put = || published(how.clone(), story()).put(m(1));
     put().wait(1).fresh(CON, m(1)).accepted(Ttl);
-    put().wait(5).fresh(CON, m(1)).rejected(Ttl, "to live");
+    put().wait(5).fresh(CON, m(1)).rejected(Ttl, "with a TTL of");
     put().drained().accepted(NoConfirmedLoss);
     story().put(m(1)).drained().rejected(NoConfirmedLoss, "was confirmed");
 }
@@ -376,7 +378,7 @@ fn a_consumer_of_a_higher_priority_is_served_first() {
     served(&[detached(7, 1)], 8).accepted(ConsumerPriority);
 }
 
-/// A story of `orders` with such rules, whose log has these entries.
+/// Returns a history in which `orders` has `rules` and n1 applies `entries`.
 fn logged(rules: QueueRules, entries: &[&[Observation]]) -> Story {
     told_by(with(rules, story()).tell(N1, opened()), N1, entries)
 }
@@ -386,7 +388,7 @@ fn a_full_queue_makes_room_by_its_oldest_message() {
     let rules = || QueueRules { length_max: Some(1), ..QueueRules::default() };
     let drops = |message| logged(rules(), &[&[enqueued(2), given_up(message, Reason::Length), settled(message)]]);
     drops(1).accepted(MaxLength);
-    drops(2).rejected(MaxLength, "in place of its oldest one");
+    drops(2).rejected(MaxLength, "instead of its oldest one");
 }
 
 #[test]
@@ -410,7 +412,7 @@ fn a_publish_is_nacked_by_a_full_queue_or_by_a_fault() {
         meanwhile(story.publish(m(1))).tell(N1, applied(2, 1, 2, 2)).outcome(m(1), PublishOutcome::Nacked)
     };
     nacked(2, |story| story).accepted(ConfirmProtocol);
-    nacked(1, |story| story).rejected(ConfirmProtocol, "had room for it");
+    nacked(1, |story| story).rejected(ConfirmProtocol, "was not full");
     nacked(1, |story| story.hit(&[Victim::Node(N2)]).over()).accepted(ConfirmProtocol);
     nacked(1, |story| story.tell(N1, snapshot(1, 1, 1))).accepted(ConfirmProtocol);
 }
@@ -422,7 +424,7 @@ fn a_message_expires_without_anybody_asking_for_it() {
         meanwhile(story).tell(N1, given_up(1, Reason::Expired)).tell(N1, applied(2, 1, 2, 2))
     };
     expires(|story| story.wait(2)).accepted(Ttl);
-    expires(|story| story.wait(9)).rejected(Ttl, "was given up only");
+    expires(|story| story.wait(9)).rejected(Ttl, "was expired late");
     expires(|story| story.hit(&[Victim::Node(N1)]).wait(8).over().wait(1)).accepted(Ttl);
 }
 

@@ -1,4 +1,4 @@
-//! What clients settle takes effect, and nothing else does.
+//! Tests that every ack, nack and reject takes effect, and that the broker settles nothing else.
 
 use Invariant::SettleApplied;
 use ferret_reports::InvariantVerdict;
@@ -6,10 +6,10 @@ use warren_platform::Observation;
 
 use super::*;
 
-/// The client's channel that is channel 7 of n1.
+/// The client-side id of the channel that n1 numbers 7.
 const CHANNEL: ChannelId = ChannelId(9);
 
-/// con-1 opened channel 7 of n1 as its own channel 9, and was sent messages 1 to 3 there.
+/// Returns a history in which con-1 has received messages 1 to 3 on `CHANNEL`.
 fn three() -> Story {
     let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
     let story = story().tell(N1, opened()).tell(N1, told).opened(2, CHANNEL, N1);
@@ -20,12 +20,12 @@ fn three() -> Story {
     })
 }
 
-/// What the next entries of the log did.
+/// Records that n1 applies `entries`, starting at index 2.
 fn then(story: Story, entries: &[&[Observation]]) -> Story {
     then_by(story, N1, entries)
 }
 
-/// The same, as `node` tells it.
+/// Records that `node` applies `entries`, starting at index 2.
 fn then_by(story: Story, node: NodeId, entries: &[&[Observation]]) -> Story {
     (2..).zip(entries).fold(story, |story, (index, facts)| {
         let story = facts.iter().fold(story, |story, fact| story.tell(node, fact.clone()));
@@ -50,37 +50,37 @@ fn a_settle_that_a_later_one_has_overtaken_is_lost() {
     then(acked(), &[&[settled(2)]]).rejected(SettleApplied, lost);
     then(acked(), &[&[settled(2)], &[settled(1)]]).rejected(SettleApplied, lost);
     then(acked(), &[&[settled(1)], &[settled(2)]]).accepted(SettleApplied);
-    // The queue gave the node up and took the message back before: the settle comes to nothing.
+    // The queue had already revoked the delivery and requeued the message, so the ack has no effect.
     let revoked = Observation::Revoked { group: GROUP, owner: N1, channel: 7 };
     then(acked(), &[&[requeued(1), revoked], &[settled(2)]]).accepted(SettleApplied);
-    // The channel went, and the acks with it.
+    // The acks may have been lost with the channel.
     then(acked(), &[&[requeued(1), requeued(2)]]).is(SettleApplied, InvariantVerdict::Vacuous);
 }
 
 #[test]
 fn what_is_sent_back_and_stays_where_it_is_is_reported_too() {
     let back = || three().give_back(CHANNEL, 1).ack_up_to(CHANNEL, 3);
-    then(back(), &[&[settled(2), settled(3)]]).rejected(SettleApplied, "sent back message 1 of orders");
+    then(back(), &[&[settled(2), settled(3)]]).rejected(SettleApplied, "requeued message 1 of orders");
     then(back(), &[&[requeued(1)], &[settled(2), settled(3)]]).accepted(SettleApplied);
 }
 
 #[test]
 fn a_message_that_is_settled_without_its_holders_word_is_reported() {
-    then(three().give_back(CHANNEL, 1), &[&[settled(1)]]).rejected(SettleApplied, "had sent it back at");
+    then(three().give_back(CHANNEL, 1), &[&[settled(1)]]).rejected(SettleApplied, "had requeued it at");
     then(three().ack(CHANNEL, 1), &[&[settled(1)], &[settled(2)]]).rejected(SettleApplied, "had not settled it");
     let late = then(three().ack(CHANNEL, 1), &[&[settled(1)], &[settled(2)]]).ack(CHANNEL, 2);
     late.rejected(SettleApplied, "had not settled it");
     then(three().ack_up_to(CHANNEL, 2), &[&[settled(1), settled(2)]]).accepted(SettleApplied);
-    // A channel that takes without acks says nothing.
+    // A no-ack consumer sends no settles, so there is nothing to check.
     then(three().subscribe_without_acks(CHANNEL), &[&[settled(1)]]).is(SettleApplied, InvariantVerdict::Vacuous);
 }
 
 #[test]
 fn a_message_that_is_settled_for_a_channel_without_a_word_is_reported() {
-    // Its client holds what it got, and has settled nothing so far.
+    // The client has not settled any of its deliveries.
     then(three(), &[&[settled(1)]]).rejected(SettleApplied, "had not settled it");
     then(three(), &[&[requeued(1)]]).is(SettleApplied, InvariantVerdict::Vacuous);
-    // Nor does a get without acks say anything.
+    // A no-ack get needs no settle either.
     then(three().ask_without_acks(CHANNEL), &[&[settled(1)]]).is(SettleApplied, InvariantVerdict::Vacuous);
     then(three().ask(CHANNEL), &[&[settled(1)]]).rejected(SettleApplied, "had not settled it");
 }
@@ -94,19 +94,19 @@ fn what_was_acked_before_a_close_in_order_stays_acked() {
     let in_order = || acked().event(EventKind::ClosedInOrder { channel: CHANNEL }).lost(CHANNEL);
     let both = [attached(7), attached(8)];
     let forgotten = [detached(7), requeued(1), requeued(2), requeued(3)];
-    then(in_order(), &[&both, &forgotten]).rejected(SettleApplied, "the message was put back");
+    then(in_order(), &[&both, &forgotten]).rejected(SettleApplied, "the message was requeued");
     let kept = [settled(1), settled(2), detached(7), requeued(3)];
     then(in_order(), &[&both, &kept]).accepted(SettleApplied);
-    // Nobody said goodbye: the acks may not have arrived.
+    // Without a close handshake, the acks may not have arrived.
     then(acked().lost(CHANNEL), &[&both, &forgotten]).is(SettleApplied, InvariantVerdict::Vacuous);
-    // The node was given up, with all that its clients had under way.
+    // The queue declared the node dead, which discards its clients' in-flight acks.
     let given_up = [&forgotten[..], &[detached(8)]].concat();
     let closed = |story: Story| story.event(EventKind::ClosedInOrder { channel: CHANNEL }).lost(CHANNEL);
     closed(then(acked(), &[&both, &given_up])).accepted(SettleApplied);
-    // Its own node had not heard of that, and agreed to the close without knowing what became of the acks.
+    // n1 had not applied those entries, so it confirmed the close without knowing the outcome of the acks.
     let unheard = || then_by(acked(), N2, &[&both, &given_up]);
-    closed(unheard()).rejected(SettleApplied, "the message was put back");
+    closed(unheard()).rejected(SettleApplied, "the message was requeued");
     closed(unheard().tell(N1, snapshot(9, 1, 9))).accepted(SettleApplied);
-    // But not after the broker had agreed to the close: by then nothing was under way.
-    then(in_order(), &[&both, &given_up]).rejected(SettleApplied, "the message was put back");
+    // Declaring the node dead is no excuse after close-ok, because no ack may still be in flight then.
+    then(in_order(), &[&both, &given_up]).rejected(SettleApplied, "the message was requeued");
 }

@@ -1,4 +1,4 @@
-//! A leader whose disk does not answer.
+//! Tests that a leader with a stalled disk must step down.
 
 use Invariant::Liveness;
 use ferret_reports::InvariantVerdict;
@@ -8,13 +8,13 @@ use super::*;
 
 const BOUND_S: u64 = 5;
 
-/// n1 leads from the start, of so many voters, and has appended an entry.
+/// Returns a history in which n1 leads a group with `voters` and has appended one entry.
 fn leading(voters: &[NodeId]) -> Story {
     let members = Observation::Members { group: GROUP, index: LogIndex(0), voters: voters.into(), learners: [].into() };
     story().tell(N1, opened()).tell(N1, members).tell(N1, leader(1)).tell(N1, appended(1, 1, 10))
 }
 
-/// For `seconds`, n1 hears of new entries all the time.
+/// Records an append on n1 every 250 ms for `seconds`.
 fn busy(mut story: Story, seconds: u64) -> Story {
     for index in 0..seconds * 4 {
         story.now += 250_000_000;
@@ -30,7 +30,7 @@ fn persisted(last: u64) -> Observation {
 #[track_caller]
 fn blamed(story: Story, expected: bool) {
     let result = story.healed().wait(20).drained().result(Liveness);
-    let told = result.explanation.as_deref().is_some_and(|sentence| sentence.contains("its disk did not answer"));
+    let told = result.explanation.as_deref().is_some_and(|sentence| sentence.contains("its disk was stalled"));
     assert_eq!(told && result.verdict == InvariantVerdict::Violated, expected, "{:?}", result.explanation);
 }
 
@@ -38,7 +38,7 @@ fn blamed(story: Story, expected: bool) {
 fn a_leader_that_leads_on_without_its_disk_is_reported() {
     blamed(busy(leading(&[N1, N2, N3]), BOUND_S + 1), true);
     blamed(busy(leading(&[N1, N2, N3]), BOUND_S - 1).tell(N1, persisted(1)), false);
-    // The disk answers now and then, each time for what is older than the bound allows no more.
+    // The disk is slow, but each fsync completes within the bound.
     let slow = busy(busy(leading(&[N1, N2, N3]), 3).tell(N1, persisted(13)), 3).tell(N1, persisted(25));
     blamed(slow, false);
 }

@@ -1,4 +1,4 @@
-//! A queue with a majority that is well goes on, also during faults and after an operator's step.
+//! Tests that a queue with a healthy majority must keep committing, even during faults and after membership changes.
 
 use Invariant::Liveness;
 use ferret_reports::InvariantVerdict;
@@ -12,7 +12,7 @@ fn members(voters: &[NodeId], index: u64) -> Observation {
     Observation::Members { group: GROUP, index: LogIndex(index), voters: voters.into(), learners: [].into() }
 }
 
-/// n1 leads orders, in which all three vote, and fault 0 harms `victims`.
+/// Returns a history in which n1 leads `orders` with three voters and fault 0 affects `victims`.
 fn faulty(victims: &[Victim]) -> Story {
     let story = [N1, N2, N3]
         .into_iter()
@@ -20,7 +20,7 @@ fn faulty(victims: &[Victim]) -> Story {
     story.tell(N1, leader(1)).tell(N1, committed(1, 1)).hit(victims)
 }
 
-/// pub-1 publishes all the time, and nothing comes of it.
+/// Records one publish per second by pub-1, none of which is confirmed.
 fn in_vain(story: Story, seconds: u64) -> Story {
     (1..=seconds)
         .fold(story, |story, sequence| story.publish(m(sequence)).wait(1).outcome(m(sequence), PublishOutcome::Unknown))
@@ -39,7 +39,7 @@ fn a_queue_that_stands_still_although_a_majority_is_well_is_reported() {
     blamed(in_vain(one(), BOUND_S + 2), true);
     blamed(in_vain(one(), BOUND_S - 1), false);
     blamed(in_vain(in_vain(one(), 3).tell(N2, committed(2, 1)), 3), false);
-    // What the node that is harmed commits is no progress.
+    // A commit on the faulted node does not count as progress.
     blamed(in_vain(in_vain(one(), 3).tell(N3, committed(2, 1)), 3), true);
 }
 
@@ -58,7 +58,7 @@ fn nothing_is_owed_without_a_majority_nor_right_after_things_changed_nor_to_nobo
     let moved = in_vain(faulty(&[Victim::Node(N3)]), 3).down(N3, NodeDown::Killed).up(N3);
     blamed(in_vain(moved, 3), false);
     blamed(faulty(&[Victim::Node(N3)]).wait(BOUND_S + 2), false);
-    // pub-1 is on n1.
+    // pub-1 is connected to the faulted node.
     blamed(in_vain(faulty(&[Victim::Node(N1)]), BOUND_S + 2), false);
 }
 
@@ -77,6 +77,6 @@ fn an_operators_step_is_no_reason_to_stand_still() {
         in_vain(step, BOUND_S + 2)
     };
     blamed(shrunk(2), true);
-    // Nobody can have noticed yet that n3 is away.
+    // The membership change came before the leader could detect that n3 is unreachable.
     blamed(shrunk(1), false);
 }

@@ -1,4 +1,4 @@
-//! Temporary queues: what a fault excuses, and what it does not.
+//! Tests for temporary queues, and for which of their anomalies a fault excuses.
 
 use Invariant::TemporaryQueue;
 use PublishOutcome::{Confirmed, Nacked, Returned};
@@ -12,7 +12,7 @@ impl Story {
     }
 }
 
-/// Messages 1 and 2 are on their way to a queue.
+/// Returns a fault-free history in which messages 1 and 2 were sent to a temporary queue of `kind`.
 fn calm(kind: Kind) -> Story {
     let began = Step::Began { kind, node: N1, other: N2 };
     story().steps([began, Step::Ready, Step::Sent { number: 1 }, Step::Sent { number: 2 }])
@@ -34,7 +34,7 @@ fn first(outcome: PublishOutcome) -> Step {
 fn no_fault_excuses_a_duplicate_a_swap_a_phantom_or_a_gap() {
     let story = || disturbed(Kind::AutoDelete);
     story().steps([first(Confirmed), got(1), got(2)]).accepted(TemporaryQueue);
-    story().steps([got(1), got(1)]).rejected(TemporaryQueue, "as if it were new");
+    story().steps([got(1), got(1)]).rejected(TemporaryQueue, "without the redelivered flag");
     story().steps([got(1), Step::Received { number: Some(1), redelivered: true }]).accepted(TemporaryQueue);
     story().steps([got(2), got(1)]).rejected(TemporaryQueue, "message 1 after message 2");
     story().steps([got(3)]).rejected(TemporaryQueue, "not published to it");
@@ -46,8 +46,8 @@ fn no_fault_excuses_a_duplicate_a_swap_a_phantom_or_a_gap() {
 #[test]
 fn only_a_fault_takes_a_queue_from_its_consumer() {
     for (step, words) in [
-        (first(Returned), "did not take message 1"),
-        (Step::Probed(Found::Missing), "said to be gone"),
+        (first(Returned), "did not accept message 1"),
+        (Step::Probed(Found::Missing), "reported missing"),
         (Step::Broken("end of stream".into()), "end of stream"),
     ] {
         calm(Kind::Expiring).steps([step.clone()]).rejected(TemporaryQueue, words);
@@ -76,5 +76,5 @@ fn a_queue_expires_neither_early_nor_late() {
     let gone = |after| calm(Kind::Expiring).steps([Step::Leaving]).wait(after).steps([Step::Probed(Found::Missing)]);
     gone(1).rejected(TemporaryQueue, "expired less than its 2s");
     gone(3).accepted(TemporaryQueue);
-    gone(20).rejected(TemporaryQueue, "was not gone");
+    gone(20).rejected(TemporaryQueue, "was not deleted");
 }

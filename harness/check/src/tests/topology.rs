@@ -1,4 +1,4 @@
-//! What a change of queues and bindings explains, and what it does not.
+//! Tests which missing messages are explained by changes to queues and bindings.
 
 use ferret_history::{Change, ChangeId, ChangeOutcome, ExchangeId, Publishing};
 
@@ -20,12 +20,12 @@ impl Story {
         self.event(EventKind::ChangeAnswered { id: ChangeId(id), outcome })
     }
 
-    /// Asked for and done.
+    /// Records a topology change request and its successful reply.
     pub(super) fn changed(self, id: u32, change: Change) -> Self {
         self.asks(id, change).answered(id, ChangeOutcome::Done)
     }
 
-    /// Published without `mandatory`.
+    /// Records a publish without the `mandatory` flag.
     fn publish_loosely(self, message: MessageId) -> Self {
         self.event(EventKind::Routed { message, exchange: None, mandatory: false }).publish(message)
     }
@@ -55,10 +55,11 @@ fn explained(story: Story) {
 fn a_message_may_be_dropped_only_if_there_was_a_moment_without_its_queue() {
     let declared = || story().changed(0, DECLARE);
     lost(declared().publish_loosely(m(1)).confirm(m(1)));
-    // Before it was declared, as far as anybody knew.
+    // The publish overlaps the declare, so the queue may not have existed yet.
     let story = story().asks(0, DECLARE).publish_loosely(m(1)).answered(0, ChangeOutcome::Done).confirm(m(1));
     story.drained().accepted(Invariant::NoConfirmedLoss);
-    // A delete that overlaps it may have come first; one that was refused, or answered before, did not.
+    // A concurrent delete may precede the publish. A refused delete, or one followed by a new declare, does not explain
+    // the loss.
     let during = |outcome| declared().publish_loosely(m(1)).asks(1, DELETE_IF_EMPTY).confirm(m(1)).answered(1, outcome);
     during(ChangeOutcome::Done).drained().accepted(Invariant::NoConfirmedLoss);
     during(ChangeOutcome::Unknown).drained().accepted(Invariant::NoConfirmedLoss);
@@ -79,7 +80,7 @@ fn a_mandatory_message_that_did_not_come_back_was_in_its_queue() {
         let story = story().changed(0, DECLARE).asks(1, change).publish(m(1)).confirm(m(1));
         story.answered(1, ChangeOutcome::Done)
     };
-    racing(DELETE_IF_EMPTY).drained().rejected(Invariant::NoConfirmedLoss, "if it is empty, and that was done");
+    racing(DELETE_IF_EMPTY).drained().rejected(Invariant::NoConfirmedLoss, "if it is empty, which succeeded");
     explained(racing(DELETE));
     explained(racing(PURGE));
 }
@@ -107,18 +108,18 @@ fn a_delete_if_unused_takes_nothing_from_under_a_consumer() {
         story.event(EventKind::Subscribed { channel: CON, queue: ORDERS }).put(m(1))
     };
     lost(consumes().changed(1, DELETE_IF_UNUSED));
-    // Of an earlier life of the queue, which its client had not heard the end of.
+    // The consumer belonged to an earlier queue of the same name, and its client has not yet seen the cancel.
     let before = story().changed(0, DECLARE).subscribe(CON, 5);
     let before = before.event(EventKind::Subscribed { channel: CON, queue: ORDERS });
     explained(before.changed(1, DELETE).changed(2, DECLARE).put(m(1)).changed(3, DELETE_IF_UNUSED));
     let cancelled = consumes().event(EventKind::Cancel { channel: CON, queue: ORDERS });
     explained(cancelled.changed(1, DELETE_IF_UNUSED));
-    // Given up by the queue, whatever it believed.
+    // The queue had detached the consumer, although the client did not know.
     let detached = Observation::ConsumerDetached { group: GROUP, owner: N1, channel: 1, consumer: 1 };
     explained(consumes().tell(N3, detached).changed(1, DELETE_IF_UNUSED));
 }
 
-/// `orders` and `other` are bound to a fanout exchange.
+/// Returns a history in which `orders` and `other` are bound to a fanout exchange.
 pub(super) fn fanned_out() -> Story {
     let story = story().changed(0, DECLARE).changed(1, Change::DeclareQueue { queue: OTHER });
     let story = story.changed(2, Change::DeclareExchange { exchange: FANOUT, fanout: true });
@@ -165,7 +166,7 @@ fn what_comes_back_had_no_queue_unless_one_was_there_all_the_time() {
     returned(story().changed(0, DECLARE).put(m(1)).changed(1, DELETE)).accepted(Invariant::ConfirmProtocol);
     returned(story().changed(0, DECLARE).put(m(1))).rejected(Invariant::ConfirmProtocol, "was returned as unroutable");
     let declared = || story().changed(0, DECLARE);
-    returned(declared()).rejected(Invariant::ConfirmProtocol, "nobody had removed it");
+    returned(declared()).rejected(Invariant::ConfirmProtocol, "had not been removed");
     returned(declared().changed(1, DELETE)).accepted(Invariant::ConfirmProtocol);
     returned(declared().event(EventKind::SyncedDataLost { node: N1 })).accepted(Invariant::ConfirmProtocol);
 }

@@ -1,4 +1,4 @@
-//! Dead letters must move on without anybody's asking for them.
+//! Tests that a queue must forward its dead letters without any client activity.
 
 use Invariant::Liveness;
 use ferret_history::QueueRules;
@@ -6,7 +6,8 @@ use warren_platform::Reason;
 
 use super::*;
 
-/// Whether orders is blamed for two dead letters, of which the first goes after `before`, the second after `between`.
+/// Returns whether stuck dead letters are reported when `orders` forwards one after the events of `before` and another
+/// `between` seconds later.
 fn blamed(target: QueueRules, before: impl FnOnce(Story) -> Story, between: u64) -> bool {
     let given_up = |message| Observation::GivenUp { group: GROUP, message, reason: Reason::Expired };
     let mut story =
@@ -16,7 +17,7 @@ fn blamed(target: QueueRules, before: impl FnOnce(Story) -> Story, between: u64)
     story = story.wait(between).tell(N1, settled(2)).tell(N1, applied(3, 1, 3, 3));
     story = [N2, N3].into_iter().fold(story, |story, node| story.tell(node, snapshot(3, 1, 3)));
     let result = story.healed().wait(20).drained().result(Liveness);
-    let told = result.explanation.is_some_and(|sentence| sentence.contains("had not passed it on"));
+    let told = result.explanation.is_some_and(|sentence| sentence.contains("had not forwarded it"));
     told && result.verdict == InvariantVerdict::Violated
 }
 

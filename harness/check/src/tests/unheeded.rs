@@ -1,14 +1,14 @@
-//! Settles that came to nothing.
+//! Tests for acks, nacks and rejects that the broker never applies.
 
 use Invariant::{Liveness, SettleApplied};
 use warren_platform::Observation;
 
 use super::*;
 
-/// The client's channel that is channel 7 of n1.
+/// The client-side id of the channel that n1 numbers 7.
 const CHANNEL: ChannelId = ChannelId(9);
 
-/// con-1 opened channel 7 of n1 as its own channel 9, and was sent messages 1 and 2 there.
+/// Returns a history in which con-1 has received messages 1 and 2 on `CHANNEL`.
 fn two() -> Story {
     let told = Observation::ChannelOpened { channel: 7, client: "con-1:51".to_owned() };
     let story = [N1, N2, N3].into_iter().fold(story(), |story, node| story.tell(node, opened()));
@@ -20,7 +20,7 @@ fn two() -> Story {
     })
 }
 
-/// What the next entries of the log did.
+/// Records that all three nodes apply `entries`, starting at index 2.
 fn then(story: Story, entries: &[&[Observation]]) -> Story {
     (2..).zip(entries).fold(story, |story, (index, facts)| {
         [N1, N2, N3].into_iter().fold(story, |story, node| {
@@ -37,10 +37,10 @@ fn revoked() -> Observation {
 #[test]
 fn a_message_that_is_taken_from_a_channel_that_lives_on_is_reported() {
     let back: [&[Observation]; 2] = [&[requeued(1)], &[settled(2)]];
-    then(two().ack(CHANNEL, 2), &back).rejected(SettleApplied, "whose channel 9 lived on, still held it");
-    then(two().ack(CHANNEL, 1).ack(CHANNEL, 2), &back).rejected(SettleApplied, "had settled it for good at");
+    then(two().ack(CHANNEL, 2), &back).rejected(SettleApplied, "whose channel 9 stayed open, still held it");
+    then(two().ack(CHANNEL, 1).ack(CHANNEL, 2), &back).rejected(SettleApplied, "had acked or discarded it at");
     then(two().give_back(CHANNEL, 1).ack(CHANNEL, 2), &back).accepted(SettleApplied);
-    // The queue gave the node up; the channel may hold others later.
+    // The queue revoked the node's deliveries. The channel may still settle other messages later.
     then(two().ack(CHANNEL, 2), &[&[requeued(1), revoked()], &[settled(2)]]).accepted(SettleApplied);
 }
 
@@ -48,11 +48,11 @@ fn a_message_that_is_taken_from_a_channel_that_lives_on_is_reported() {
 fn what_was_acked_before_a_channel_was_closed_in_peace_stays_acked() {
     let closed = |story: Story, reason| then(story.lost_by(CHANNEL, reason), &[&[requeued(1), requeued(2)]]);
     let acked = || two().ack(CHANNEL, 1);
-    closed(acked(), "done consuming").rejected(SettleApplied, "closed channel 9 in peace");
+    closed(acked(), "done consuming").rejected(SettleApplied, "closed channel 9 cleanly");
     closed(acked(), "the client crashed").is(SettleApplied, ferret_reports::InvariantVerdict::Vacuous);
     let kept = then(acked().lost_by(CHANNEL, "done consuming"), &[&[settled(1)], &[requeued(2)]]);
     kept.accepted(SettleApplied);
-    // A fault may have cut the goodbye off.
+    // A fault may have interrupted the close handshake.
     closed(acked().hit(&[Victim::Node(N1)]), "done consuming")
         .is(SettleApplied, ferret_reports::InvariantVerdict::Vacuous);
 }
@@ -65,14 +65,14 @@ fn a_settle_on_a_channel_that_lives_takes_effect_in_time() {
     end(then(acked(), &[&[settled(1), settled(2)]])).accepted(Liveness);
     // The queue was deleted before the ack came.
     end(then(acked(), &[&[settled(1), Observation::QueueEnded { group: GROUP }]])).accepted(Liveness);
-    // It was deleted while it had no leader: its log does not say so, but no node has it any more.
+    // The queue was deleted while leaderless: the log has no record of the deletion, but every node closed the group.
     let closed = |nodes: &[NodeId]| {
         let story = then(acked(), &[&[settled(1)]]);
         nodes.iter().fold(story, |story, node| story.tell(*node, Observation::GroupClosed { group: GROUP }))
     };
     end(closed(&[N1, N2, N3])).accepted(Liveness);
     end(closed(&[N2, N3])).rejected(Liveness, "con-1 settled message 2 of orders");
-    // The channel went first.
+    // The channel was lost before the ack took effect.
     end(then(acked().lost(CHANNEL), &[&[settled(1)], &[requeued(2)]])).accepted(Liveness);
 }
 

@@ -1,4 +1,4 @@
-//! The room of what is acked has to come back.
+//! Tests that the disk space of acked messages must be reclaimed.
 
 use Invariant::Liveness;
 use ferret_history::Stored;
@@ -7,7 +7,8 @@ use super::*;
 
 const MIB: u64 = 1 << 20;
 
-/// Whether n2 is blamed for so many MiB of log and of pages, after `messages` of 1 MiB and then `at_end`.
+/// Returns whether n2 is reported for storing `log` and `pages` MiB, after `messages` messages of 1 MiB and the events
+/// of `at_end`.
 fn blamed(messages: u64, (log, pages): (u64, u64), at_end: impl FnOnce(Story) -> Story) -> bool {
     let passed = story().tell(N1, Observation::Enqueued { group: GROUP, last: messages });
     let mut story = at_end(passed.healed().wait(20)).drained();

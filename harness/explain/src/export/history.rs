@@ -1,15 +1,14 @@
-//! What clients did to the queues, in the line format of `ferret judge`: one object per operation and line.
+//! Exports the clients' queue operations in the JSON Lines format of `ferret judge`, one operation per line.
 //!
-//! It says what `queue-linearizable` and `no-confirmed-loss` look at, and as they do: each attempt to publish is an
-//! enqueue of its own value, and each message's first removal is a dequeue. Redeliveries are left out, for a message
-//! that was put back may be held by someone else. So a history that `ferret judge` refuses is one that the run's own
-//! checkers refuse, and the other way round.
+//! The export models the run as `queue-linearizable` and `no-confirmed-loss` do. Each publish attempt enqueues a
+//! distinct value, and the first removal of each message is a dequeue. Redeliveries are omitted, because another
+//! consumer may hold a requeued message. `ferret judge` therefore rejects the export if and only if those checkers
+//! reject the run.
 //!
-//! A message that was confirmed and never seen is still there, unless it may have been removed unseen: then there is
-//! a dequeue of unknown outcome that may have taken it.
+//! A confirmed message that was never received counts as still queued. If it may have been removed unobserved, the
+//! export adds a dequeue with an unknown outcome.
 //!
-//! Times are virtual nanoseconds. Of events with the same time each is one nanosecond later than the one before, so
-//! that their order is not lost.
+//! Times are virtual nanoseconds. Events with equal times are spaced one nanosecond apart to preserve their order.
 
 use std::{io, io::Write};
 
@@ -22,10 +21,10 @@ use serde_json::{Value, json};
 
 use crate::Narrator;
 
-/// Writes the history; returns how many operations it has.
+/// Writes the history and returns the number of operations.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     let ledger = Ledger::new(history);
     let mut lines = Lines { out, ledger: &ledger, times: times(history), count: 0 };
@@ -49,10 +48,10 @@ pub fn write(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     Ok(lines.count)
 }
 
-/// Writes every recorded event as a line of its own: when, who, what in words, and all that was recorded.
+/// Writes one JSON line per recorded event, with its time, actor, description and raw data.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write_events(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     let narrator = Narrator::new(history);
     for (event, told) in history.events.iter().zip(narrator.events()) {
@@ -62,7 +61,7 @@ pub fn write_events(out: &mut dyn Write, history: &History) -> io::Result<u64> {
     Ok(history.events.len() as u64)
 }
 
-/// A time for each event, all distinct.
+/// Returns a strictly increasing timestamp for each event.
 fn times(history: &History) -> Vec<u64> {
     let mut next = 0;
     let time = |at: u64| {
@@ -73,7 +72,7 @@ fn times(history: &History) -> Vec<u64> {
     history.events.iter().map(|event| event.at.0).map(time).collect()
 }
 
-/// The first receipt of a message from the queue that it was published to.
+/// Returns the first delivery of a message from the queue that it was published to.
 fn first_sighting<'a>(ledger: &'a Ledger<'_>, attempt: &'a Attempt) -> Option<&'a Sighting> {
     ledger.sightings_of(attempt).find(|sighting| sighting.queue == attempt.queue)
 }
@@ -86,7 +85,7 @@ struct Lines<'a> {
 }
 
 impl Lines<'_> {
-    /// An operation; without an end, of unknown outcome.
+    /// Writes one operation. If `end` is `None`, its outcome is unknown.
     fn write(
         &mut self,
         process: &str,
@@ -118,21 +117,23 @@ impl Lines<'_> {
             Some((PublishOutcome::Nacked, _)) => "nacked",
             Some((PublishOutcome::Returned, _)) => "returned",
             Some((PublishOutcome::Unknown, _)) => "unknown",
-            None => "without an answer by the end",
+            None => "no reply before the run ended",
         };
         let (publisher, value) = (self.ledger.client(attempt.channel), self.ledger.message(attempt.id));
-        // A receipt before a phantom's publish is refused as the dequeue of a value that was not there yet.
+        // Ignore a delivery that precedes the publish. `ferret judge` then rejects it as the dequeue of a value not yet
+        // enqueued.
         let end = known.filter(|end| *end >= attempt.published);
         self.write(&publisher, ("enqueue", value.into()), attempt.queue, (attempt.published, end), note)
     }
 
-    /// The first receipt of a message, or one that is no message of its queue.
+    /// Writes a dequeue if this is the first delivery of the message, or if the message was never published to this
+    /// queue.
     fn dequeue(&mut self, sighting: &Sighting) -> io::Result<()> {
         let ledger = self.ledger;
         let attempt = sighting.attempt.map(|index| &ledger.attempts[index as usize]);
         let attempt = attempt.filter(|attempt| attempt.queue == sighting.queue);
         let (start, note) = match attempt {
-            None => (sighting.dispatched_after, "nobody published it here"),
+            None => (sighting.dispatched_after, "never published to this queue"),
             Some(attempt) => {
                 let here = || ledger.sightings_of(attempt).filter(|it| it.queue == attempt.queue);
                 if here().next().is_none_or(|first| first.received != sighting.received) {
@@ -140,13 +141,13 @@ impl Lines<'_> {
                 }
                 match here().find(|it| it.fresh()) {
                     Some(fresh) => (fresh.dispatched_after, "from the earliest time at which it can have been sent"),
-                    // The first copy was lost on its way, nobody knows when.
+                    // The first delivery was lost in transit at an unknown time.
                     None => (attempt.published, "only ever seen redelivered"),
                 }
             }
         };
         let value = sighting.delivery.message.map_or_else(
-            || json!(format!("a body that nobody published, received at {}", ledger.clock(sighting.received))),
+            || json!(format!("a body that was never published, received at {}", ledger.clock(sighting.received))),
             |id| ledger.message(id).into(),
         );
         let received = sighting.received;
@@ -154,7 +155,7 @@ impl Lines<'_> {
         self.write(&consumer, ("dequeue", value), sighting.queue, (start.min(received), Some(received)), note)
     }
 
-    /// A dequeue that may have taken the message.
+    /// Writes a dequeue with an unknown outcome, which may have removed the message.
     fn unseen(&mut self, attempt: &Attempt) -> io::Result<()> {
         let Some(from) = linearizability::blind_from(self.ledger, attempt.queue) else { return Ok(()) };
         let note = "a message may have been removed unseen";

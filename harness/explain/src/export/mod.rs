@@ -1,5 +1,5 @@
-//! A run in the formats of other tools. Nothing is judged here, and nothing is simulated: what a format needs is in the
-//! record, the history or the captured packets.
+//! Exports a run in the formats of other tools. This module runs no checks and no simulation. All data comes from the
+//! run record, the history or the captured packets.
 
 pub mod history;
 pub mod openmetrics;

@@ -1,6 +1,7 @@
-//! The figures of a run as OpenMetrics text (the format of Prometheus, version 1.0.0): counts, latency histograms,
-//! verdicts. Each sample carries the scenario and the seed; values are exact for both, so nothing here is a rate or an
-//! estimate. Samples carry no time: virtual time means nothing to a database of real times.
+//! Exports a run's counts, latency histograms and verdicts as OpenMetrics 1.0.0 text (the Prometheus format).
+//!
+//! Each sample is labelled with the scenario and the seed. Values are exact for that run, never rates or estimates.
+//! Samples have no timestamp, because virtual time is meaningless in a database of wall-clock times.
 
 use std::{collections::BTreeMap, io, io::Write};
 
@@ -9,7 +10,7 @@ use ferret_reports::{EventLog, InvariantVerdict, Outcome, RunRecord};
 use ferret_run::event_log;
 use ferret_text::visible;
 
-/// Upper edges of the latency buckets, in seconds, as the format writes them.
+/// Upper bounds of the latency buckets: the `le` label in seconds, and the value in nanoseconds.
 const EDGES: [(&str, u64); 14] = [
     ("0.001", 1_000_000),
     ("0.002", 2_000_000),
@@ -29,10 +30,10 @@ const EDGES: [(&str, u64); 14] = [
 
 type Labels<'a> = &'a [(&'a str, &'a str)];
 
-/// Writes the figures; returns how many samples there are.
+/// Writes the run's metrics and returns the number of samples.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::Result<u64> {
     let seed = record.seed.to_string();
     let mut text =
@@ -99,7 +100,7 @@ fn latencies(text: &mut Exposition<'_>, record: &RunRecord, log: &EventLog) -> i
     let help = "The longest time without any confirm while publishers waited.";
     text.family("ferret_unavailable_max_seconds", "gauge", "seconds", help)?;
     text.sample("", &[], Seconds(record.latency.unavailable_max_ns))?;
-    // Where no fault ended, nothing took 0 s to recover.
+    // If no fault ended, omit the recovery time instead of reporting 0 s.
     if !record.latency.recovery_measured {
         return Ok(());
     }
@@ -133,7 +134,7 @@ fn cluster(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
     for ((kind, bit), count) in faults {
         text.sample("_total", &[("kind", kind), ("effect", if bit { "true" } else { "false" })], count)?;
     }
-    text.family("ferret_chaos_turns", "counter", "", "How often a chaos point took its rare turn.")?;
+    text.family("ferret_chaos_turns", "counter", "", "How often a chaos point fired.")?;
     for point in &record.chaos {
         text.sample("_total", &[("point", &point.point)], point.fired)?;
     }
@@ -141,25 +142,25 @@ fn cluster(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
 }
 
 fn judged(text: &mut Exposition<'_>, record: &RunRecord) -> io::Result<()> {
-    text.family("ferret_invariant", "stateset", "", "What is known of an invariant.")?;
+    text.family("ferret_invariant", "stateset", "", "The verdict of an invariant.")?;
     for invariant in &record.invariants {
         for verdict in InvariantVerdict::ALL {
             let labels = [("invariant", invariant.name.as_str()), ("ferret_invariant", verdict.name())];
             text.sample("", &labels, u64::from(invariant.verdict == verdict))?;
         }
     }
-    text.family("ferret_checks", "counter", "", "How many things an invariant was checked on.")?;
+    text.family("ferret_checks", "counter", "", "How many items an invariant was checked on.")?;
     for invariant in &record.invariants {
         text.sample("_total", &[("invariant", &invariant.name)], invariant.checked)?;
     }
-    text.family("ferret_sometimes", "counter", "", "How often something happened that should happen sometimes.")?;
+    text.family("ferret_sometimes", "counter", "", "How often a coverage event occurred.")?;
     for sometimes in &record.sometimes {
         text.sample("_total", &[("event", &sometimes.name)], sometimes.count)?;
     }
     Ok(())
 }
 
-/// The text so far.
+/// A writer of OpenMetrics text.
 struct Exposition<'a> {
     out: &'a mut dyn Write,
     /// The labels of every sample.
@@ -169,7 +170,7 @@ struct Exposition<'a> {
 }
 
 impl Exposition<'_> {
-    /// Begins a family of samples; the unit, if any, is the end of its name.
+    /// Starts a metric family. `name` must end with `unit`, which may be empty.
     fn family(&mut self, name: &'static str, kind: &str, unit: &str, help: &str) -> io::Result<()> {
         debug_assert!(name.ends_with(unit));
         self.family = name;
@@ -200,7 +201,7 @@ impl Exposition<'_> {
     }
 }
 
-/// Nanoseconds, written as seconds without loss.
+/// A duration in nanoseconds, displayed as seconds without loss of precision.
 struct Seconds(u64);
 
 impl std::fmt::Display for Seconds {
@@ -209,8 +210,8 @@ impl std::fmt::Display for Seconds {
     }
 }
 
-/// A label's value between its quotes. The format would take control characters as they are; they are orders to the
-/// terminal that the text may be read on.
+/// Escapes a label value. OpenMetrics allows control characters, but they are escaped too, because a terminal would
+/// interpret them.
 fn escaped(value: &str) -> String {
     let lines: Vec<String> = value.split('\n').map(visible::line).collect();
     lines.join("\n").replace('\\', r"\\").replace('"', r#"\""#).replace('\n', r"\n")

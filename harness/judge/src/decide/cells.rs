@@ -1,4 +1,4 @@
-//! Registers and the values of key-value stores, each decided by the cheapest way that can.
+//! Checks registers and the keys of key-value stores, each with the cheapest algorithm that applies.
 
 use super::{Decision, Decisions, Judging, Part};
 use crate::{
@@ -34,7 +34,7 @@ impl Judging<'_> {
         self.in_rounds(cells.into_iter().map(|(name, cell)| self.cell(name, cell, initial, &values)).collect())
     }
 
-    /// One value that is read and written.
+    /// Prepares the check of one register or key.
     pub(super) fn cell<'p>(
         &'p self,
         name: String,
@@ -63,7 +63,8 @@ impl Judging<'_> {
             if let Some(strange) = cell::from_nowhere(&operations, initial) {
                 return Decision::Violated(self.teller(&called).unwritten(strange.source as usize));
             }
-            // What refutes a part refutes all of it.
+            // Retry without the failed compare-and-sets. If this subset is not linearizable, neither is the full
+            // history.
             let refused =
                 |operation: &Placed<Action>| matches!(operation.action, Action::Cas { done: Some(false), .. });
             let part: Vec<Placed<Action>> = operations.iter().filter(|one| !refused(one)).cloned().collect();
@@ -75,7 +76,7 @@ impl Judging<'_> {
         Part { name, checked, decide: Box::new(decide) }
     }
 
-    /// `None`: a sweep over zones cannot tell.
+    /// Checks a register with the zone algorithm. Returns `None` if that algorithm does not apply to the operations.
     fn zones(
         &self,
         name: &str,

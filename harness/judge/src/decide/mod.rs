@@ -1,11 +1,11 @@
-//! From a history to a verdict: partitions it into independent objects, and decides each.
+//! Partitions a history into independent objects and checks each for linearizability.
 //!
-//! A history is linearizable exactly if its part for each object is (Herlihy and Wing 1990), so operations with
-//! different keys are judged apart. Failed operations had no effect and are left out, and so is what is of unknown
-//! outcome and would have no effect.
+//! A history is linearizable if and only if the subhistory of each object is (Herlihy and Wing 1990), so different keys
+//! are checked separately. Failed operations had no effect and are omitted. So are read-only operations with an unknown
+//! outcome.
 //!
-//! All objects are tried with a small budget before any is with a larger one, so that one that is easily refuted need
-//! not wait for one that is hard; and once an object is, the others get no more.
+//! Every object is tried with a small budget before any gets a larger budget, so a hard object does not delay an easily
+//! found violation. Once a violation is found, the budget is not raised again.
 
 mod cells;
 mod others;
@@ -27,13 +27,13 @@ use super::{
     tell::{Finding, Teller},
 };
 
-/// What every object may cost before any may cost more, in steps beyond the usual.
+/// The search budget of each object in the first round, in steps beyond the free allowance per operation.
 const FIRST_BUDGET: u64 = 20_000;
 
-/// How much more an object may cost the next time.
+/// The factor by which the search budget grows from one round to the next.
 const BUDGET_GROWTH: u64 = 16;
 
-/// What is known about one object.
+/// The result of checking one object.
 pub(super) enum Decision {
     Holds,
     Violated(Finding),
@@ -41,7 +41,7 @@ pub(super) enum Decision {
     Stopped,
 }
 
-/// Per object, in the order of their first operation: its name, how many operations were checked, the decision.
+/// The name, number of checked operations and result of each object, ordered by the object's first operation.
 pub(super) type Decisions = Vec<(String, usize, Decision)>;
 
 #[derive(Clone, Copy)]
@@ -50,12 +50,12 @@ pub(super) struct Judging<'a> {
     pub text: &'a str,
     pub model: ModelKind,
     pub initial: &'a Value,
-    /// Whether reads that returned nothing say nothing.
+    /// Whether a read that returned nil is treated as having an unknown result.
     pub nil_is_unknown: bool,
     pub limits: Limits<'a>,
 }
 
-/// An object of the history, to be decided within a budget.
+/// The check of one object, which can be repeated with different budgets.
 struct Part<'p> {
     name: String,
     checked: usize,
@@ -63,7 +63,7 @@ struct Part<'p> {
 }
 
 impl Judging<'_> {
-    /// Decides every object; `mistakes` are operations that the model does not have, or not with such values.
+    /// Checks every object. Operations or values that the model does not support are added to `mistakes`.
     pub fn decide(&self, mistakes: &mut Mistakes) -> Decisions {
         self.check_verbs(mistakes);
         if !mistakes.is_empty() {
@@ -90,16 +90,18 @@ impl Judging<'_> {
                 let (name, model) = (operation.verb.name(), self.model.name());
                 let fitting = ModelKind::ALL.into_iter().find(|model| model.verbs().contains(&operation.verb));
                 let help = match fitting {
-                    Some(fitting) => format!("{}; `{name}` is of --model {}", suggestion(name, &known), fitting.name()),
+                    Some(fitting) => {
+                        format!("{}; `{name}` belongs to --model {}", suggestion(name, &known), fitting.name())
+                    }
                     None => suggestion(name, &known),
                 };
                 let at = self.history.verb_span(self.text, index);
-                mistakes.add(at, format!("a {model} has no operation `{name}`"), "not of this model", &help);
+                mistakes.add(at, format!("a {model} has no operation `{name}`"), "not supported by this model", &help);
             }
         }
     }
 
-    /// Everything that may have had an effect, by key.
+    /// Groups the indices of all operations that did not fail by key.
     fn by_key(&self) -> Vec<(String, Vec<usize>)> {
         let mut places: BTreeMap<Option<u32>, usize> = BTreeMap::new();
         let mut parts: Vec<(String, Vec<usize>)> = Vec::new();
@@ -121,12 +123,13 @@ impl Judging<'_> {
         &self.history.operations[index]
     }
 
-    /// Whether it is a read that returned nothing, where that says nothing.
+    /// Returns whether `operation` is a read of nil that is ignored because of `nil_is_unknown`.
     fn read_nothing(&self, operation: &Operation) -> bool {
         self.nil_is_unknown && operation.verb == Verb::Read && operation.value.is_null()
     }
 
-    /// Whether any operation told something of the object's state. A queue may keep what it took.
+    /// Returns whether any operation observed the state of an object. Always true for queues, because enqueued values
+    /// need not be dequeued.
     pub fn anything_came_back(&self) -> bool {
         if self.model.is_queue() {
             return true;
@@ -138,7 +141,7 @@ impl Judging<'_> {
         })
     }
 
-    /// How many reads say nothing since they returned nothing.
+    /// Returns the number of reads that are ignored because they returned nil.
     pub fn nil_reads(&self) -> usize {
         let known = self.history.operations.iter().filter(|operation| operation.outcome == Outcome::Ok);
         known.filter(|operation| self.read_nothing(operation)).count()
@@ -153,14 +156,14 @@ impl Judging<'_> {
         let operation = self.operation(index);
         let (verb, value) = (operation.verb.name(), shortened(&operation.value.to_string()));
         let span = self.history.value_span(self.text, index);
-        mistakes.add(span, format!("{value} is no value for `{verb}`"), "this value", why);
+        mistakes.add(span, format!("{value} is not a valid value for `{verb}`"), "this value", why);
     }
 
     fn teller<'t>(&'t self, object: &'t str) -> Teller<'t> {
         Teller { history: self.history, model: self.model, object }
     }
 
-    /// Decides all parts, each with as much of the budget as it needs.
+    /// Checks all objects in rounds, raising the budget for the undecided objects after each round.
     fn in_rounds(&self, parts: Vec<Part<'_>>) -> Decisions {
         let mut decisions: Vec<Option<Decision>> = parts.iter().map(|_| None).collect();
         let mut budget = FIRST_BUDGET.min(self.limits.budget);
@@ -194,13 +197,14 @@ impl Judging<'_> {
             let mut object = initial();
             for &index in order {
                 let allowed = object.apply(&operations[index].action).is_some();
-                debug_assert!(allowed, "the order has just been found");
+                debug_assert!(allowed, "a linearization must be replayable");
             }
             object.describe()
         })
     }
 
-    /// What follows from a search. `describe`: the state that an order leads to.
+    /// Converts a search outcome to a decision. `describe` formats the object's state after a given order of
+    /// operations.
     fn conclude<A>(
         &self,
         name: &str,
@@ -221,7 +225,7 @@ impl Judging<'_> {
                 let state = describe(&order);
                 let stuck = operations[stuck].source as usize;
                 let mut order: Vec<usize> = order.into_iter().map(|index| operations[index].source as usize).collect();
-                // Of an operation in steps, some may have had a place.
+                // List each multi-step operation once, and omit any steps of the stuck operation that were linearized.
                 let mut told = BTreeSet::from([stuck]);
                 order.retain(|&source| told.insert(source));
                 Decision::Violated(self.teller(name).stuck(stuck, &order, &state))

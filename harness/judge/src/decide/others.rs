@@ -1,4 +1,4 @@
-//! Locks, counters and sets.
+//! Checks histories of locks, counters and sets.
 
 use super::{Decisions, Judging, Part};
 use crate::{
@@ -21,7 +21,7 @@ impl Judging<'_> {
         let part = |(name, indices): (String, Vec<usize>)| {
             let action = |index: usize| {
                 let Operation { verb, process, .. } = self.operation(index);
-                // Nobody asks who holds a lock without owners, so it may as well always be the same.
+                // The holder of an unowned lock is irrelevant, so all operations are attributed to one process.
                 let process = if is_owned { *process } else { mutex::ANYBODY };
                 if *verb == Verb::Acquire { mutex::Action::Acquire(process) } else { mutex::Action::Release(process) }
             };
@@ -36,7 +36,12 @@ impl Judging<'_> {
 
     pub(super) fn counters(&self, mistakes: &mut Mistakes) -> Decisions {
         let Some(initial) = self.initial.as_i64() else {
-            mistakes.add(0..0, "a counter begins with a whole number", "here", "write --initial 0, or leave it out");
+            mistakes.add(
+                0..0,
+                "the initial value of a counter must be an integer",
+                "here",
+                "write --initial 0, or leave it out",
+            );
             return Decisions::new();
         };
         let mut parts = Vec::new();

@@ -1,4 +1,4 @@
-//! Queues: first in, first out, or in any order.
+//! Checks histories of FIFO queues and unordered queues.
 
 use super::{Decision, Decisions, Judging, Part};
 use crate::{
@@ -25,7 +25,11 @@ impl Judging<'_> {
                 let known = operation.outcome == Outcome::Ok;
                 match operation.verb {
                     Verb::Enqueue if operation.value.is_null() => {
-                        self.bad_value(index, "null is what an empty queue answers: enqueue something else", mistakes);
+                        self.bad_value(
+                            index,
+                            "null is reserved for a dequeue from an empty queue: enqueue another value",
+                            mistakes,
+                        );
                     }
                     Verb::Enqueue => {
                         let value = values.number(&operation.value);

@@ -1,4 +1,4 @@
-//! Transactions over several registers or lists.
+//! Checks histories of transactions over several registers or lists.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ impl Judging<'_> {
             }
             let is_one = together.len() <= 1;
             for (group, operations) in together {
-                // Registers that are named together are called by the first of them, if there are others.
+                // If there are several independent groups of registers, each group is named after its first register.
                 let register = &named[group as usize];
                 let name = match (of_key.as_str(), is_one) {
                     ("", true) if !several => String::new(),
@@ -70,7 +70,7 @@ impl Judging<'_> {
         initial: u32,
         values: &'p Values,
     ) -> Part<'p> {
-        // One register that is read or written is simpler than several.
+        // If every transaction has a single access, use the cheaper single-register check.
         let alone = |operation: &Placed<multi::Action>| {
             let action = match operation.action.as_slice() {
                 [Access::Read { value, .. }] => Action::Read(*value),

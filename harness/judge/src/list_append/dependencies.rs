@@ -1,4 +1,4 @@
-//! Which transaction must come before which: by what they saw of lists, and by time.
+//! Builds the dependency graph of transactions from their list reads and appends and from real-time order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use super::{
     lists::Read,
 };
 
-/// The transactions are the first nodes of the graph.
+/// Builds the dependency graph. Node `i` is transaction `i`, and auxiliary nodes follow the transactions.
 pub(super) fn graph(
     transactions: &[Transaction],
     orders: &BTreeMap<u32, Vec<u32>>,
@@ -16,7 +16,8 @@ pub(super) fn graph(
     reads: &[Read],
 ) -> Graph {
     let mut graph = Graph::new(transactions.len());
-    // Per list: whoever knew all of it that was ever seen, in the end.
+    // For each list, the transactions that read its longest observed version or appended the last value of that
+    // version.
     let mut last: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for (&list, values) in orders {
         let mut before = None;
@@ -62,21 +63,22 @@ pub(super) fn graph(
     graph
 }
 
-/// Everybody in `last` comes before everybody in `unseen`, but nobody before himself. A node between the two spares
-/// the graph an edge for each pair.
+/// Orders every transaction in `last` before every other transaction in `unseen`. An auxiliary node between the sets
+/// avoids an edge for each pair.
 fn come_after(graph: &mut Graph, list: u32, last: &BTreeSet<u32>, unseen: &BTreeSet<u32>) {
     let why = Why::Missed(list);
     let between = graph.add_node();
     last.difference(unseen).for_each(|&one| graph.add(one, between, why));
     unseen.difference(last).for_each(|&one| graph.add(between, one, why));
-    // Of two in both, each comes before the other, so two are enough to show that there is no order.
+    // Two transactions that are in both sets form a cycle, so two are enough to show a violation.
     for &both in last.intersection(unseen).take(2) {
         last.iter().filter(|&&one| one != both).for_each(|&one| graph.add(one, both, why));
         unseen.iter().filter(|&&one| one != both).for_each(|&one| graph.add(both, one, why));
     }
 }
 
-/// What had ended before another one began comes first: there is a node for each end, and each leads to the next.
+/// Adds real-time order: a transaction precedes all transactions that start after it ends. Each end gets an auxiliary
+/// node with an edge to the next end.
 fn by_time(graph: &mut Graph, transactions: &[Transaction]) {
     let mut events: Vec<(u64, bool, u32)> = Vec::with_capacity(transactions.len() * 2);
     for (transaction, number) in transactions.iter().zip(0..) {

@@ -1,17 +1,17 @@
-//! A graph of what comes before what, and the cycles in it.
+//! The dependency graph of transactions, with cycle detection.
 
 use std::collections::VecDeque;
 
-/// So many nodes of a cycle are asked for a shorter one.
+/// Maximum number of nodes of a cycle from which to search for a shorter cycle.
 const STARTS_MAX: usize = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Why {
-    /// The later one saw in this list what the earlier one appended.
+    /// Write-read: the later transaction read a value that the earlier transaction appended to this list.
     Seen(u32),
-    /// The earlier one appended first.
+    /// Write-write: the earlier transaction appended to this list before the later transaction did.
     AppendedBefore(u32),
-    /// The earlier one did not see what the later one appended.
+    /// Read-write: the earlier transaction did not observe the later transaction's append to this list.
     Missed(u32),
     Time,
 }
@@ -28,9 +28,9 @@ impl Why {
 }
 
 pub(super) struct Graph {
-    /// Per node: what comes after it.
+    /// The outgoing edges of each node.
     edges: Vec<Vec<(u32, Why)>>,
-    /// The first nodes; others only stand between them.
+    /// The number of transaction nodes. Nodes with higher indices are auxiliary.
     transactions: usize,
 }
 
@@ -44,7 +44,7 @@ impl Graph {
         self.edges.len() as u32 - 1
     }
 
-    /// Nothing comes before itself.
+    /// Adds an edge, unless it is a self-loop.
     pub fn add(&mut self, from: u32, to: u32, why: Why) {
         if from != to {
             self.edges[from as usize].push((to, why));
@@ -55,12 +55,12 @@ impl Graph {
         self.edges[node as usize].iter().copied().filter(move |(_, why)| in_time || *why != Why::Time)
     }
 
-    /// A short cycle: its transactions, each with the reason why it comes before the next. `in_time`: whether it
-    /// matters when they ran.
+    /// Returns a short cycle, if any: each transaction with its dependency to the next. Real-time edges are followed
+    /// only if `real_time` is set.
     pub fn cycle(&self, in_time: bool) -> Option<Vec<(u32, Why)>> {
         let core = self.core(in_time);
         let mut at = core.iter().position(|is_in| *is_in)? as u32;
-        // Every node that is left has another one after it, so a walk comes back to where it was.
+        // Every remaining node has a successor, so the walk eventually revisits a node.
         let mut visited = vec![false; self.edges.len()];
         while !std::mem::replace(&mut visited[at as usize], true) {
             at = self.after(at, in_time).map(|(next, _)| next).find(|&next| core[next as usize])?;
@@ -78,7 +78,7 @@ impl Graph {
         starts.filter_map(|start| self.shortest(start, &core, in_time)).min_by_key(Vec::len)
     }
 
-    /// The nodes that have others before and after them, when all that have not are taken away one after the other.
+    /// Repeatedly removes nodes with no predecessor or no successor. Returns for each node whether it remains.
     fn core(&self, in_time: bool) -> Vec<bool> {
         let mut is_in = vec![true; self.edges.len()];
         let mut before = vec![0_u32; self.edges.len()];
@@ -94,7 +94,7 @@ impl Graph {
                 }
             }
         }
-        // The same from behind.
+        // Now remove the nodes with no successor.
         let mut earlier: Vec<Vec<u32>> = vec![Vec::new(); self.edges.len()];
         let mut after = vec![0_u32; self.edges.len()];
         for node in nodes.clone().filter(|&node| is_in[node as usize]) {
@@ -116,7 +116,7 @@ impl Graph {
         is_in
     }
 
-    /// The shortest way from a transaction back to itself, by the transactions on it.
+    /// Returns the transactions on the shortest cycle through `start`.
     fn shortest(&self, start: u32, core: &[bool], in_time: bool) -> Option<Vec<(u32, Why)>> {
         let mut from: Vec<Option<(u32, Why)>> = vec![None; self.edges.len()];
         let mut queue = VecDeque::from([start]);

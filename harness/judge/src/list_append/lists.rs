@@ -1,29 +1,29 @@
-//! What the reads of lists say about the order of appends.
+//! Infers the order of appends to each list from the reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Step, Transaction};
 
-/// Transactions that took effect, and the lists that they made.
+/// The transactions that took effect, and the lists that they produced.
 pub(super) struct Lists {
     pub transactions: Vec<Transaction>,
-    /// Per list: the longest that was seen of it.
+    /// The longest observed version of each list.
     pub orders: BTreeMap<u32, Vec<u32>>,
-    /// Per list and value: the transaction that appended it.
+    /// Maps a list and a value to the transaction that appended the value.
     pub appenders: BTreeMap<(u32, u32), u32>,
     pub reads: Vec<Read>,
 }
 
-/// A transaction's first sight of a list.
+/// A transaction's first read of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Read {
     pub transaction: u32,
     pub list: u32,
-    /// How many values it saw, without its own.
+    /// The number of values read, not counting the transaction's own appends.
     pub length: usize,
 }
 
-/// What no order explains, without looking at any. Transactions are told by their source.
+/// An anomaly that is detected without the dependency graph. Transactions are identified by their index in the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strange {
     AppendedTwice {
@@ -47,13 +47,13 @@ pub(super) enum Strange {
         other: usize,
         list: u32,
     },
-    /// What one transaction had appended was seen in another order.
+    /// A reader observed the appends of one transaction out of order.
     Reversed {
         reader: usize,
         appender: usize,
         list: u32,
     },
-    /// It did not see what it had appended or read itself.
+    /// A transaction's read contradicts its own appends or earlier reads.
     NotItsOwn {
         reader: usize,
         list: u32,
@@ -109,7 +109,7 @@ impl Lists {
         for (transaction, number) in transactions.iter().zip(0..) {
             first_sights(transaction, number, &mut reads)?;
         }
-        // Of what a transaction saw there, the last value was its own, and it had yet to append it.
+        // Detect a read whose last value is appended later by the same transaction.
         let ahead = |read: &&Read| {
             let last = read.length.checked_sub(1).map(|last| orders[&read.list].0[last]);
             last.is_some_and(|value| appenders[&(read.list, value)] == read.transaction)
@@ -123,7 +123,8 @@ impl Lists {
     }
 }
 
-/// Per list: the longest that was seen of it, and by whom. All others must be beginnings of it.
+/// Returns the longest observed version of each list and its reader. Fails if another read is not a prefix of that
+/// version.
 fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize)>, Strange> {
     let reads = || {
         transactions.iter().flat_map(|transaction| {
@@ -149,9 +150,10 @@ fn orders(transactions: &[Transaction]) -> Result<BTreeMap<u32, (Vec<u32>, usize
     Ok(longest.into_iter().map(|(list, (values, source))| (list, (values.clone(), source))).collect())
 }
 
-/// What a transaction saw of each list before it changed it; what it sees later follows from that.
+/// Adds the transaction's first read of each list to `reads`, without its own appends. Fails if a read contradicts the
+/// transaction's earlier steps.
 fn first_sights(transaction: &Transaction, number: u32, reads: &mut Vec<Read>) -> Result<(), Strange> {
-    // Per list: how long it was at first, if that was seen, and what the transaction has appended.
+    // For each list, its length before this transaction (if read) and the values that the transaction has appended.
     let mut own: BTreeMap<u32, (Option<usize>, Vec<u32>)> = BTreeMap::new();
     for step in &transaction.steps {
         match step {

@@ -1,13 +1,12 @@
-//! Transactions that append to lists and read them, as Elle has them (Kingsbury and Alvaro, VLDB 2020): decided by a
-//! graph, if no value was appended to a list twice.
+//! Checks list-append transactions with a dependency graph, as Elle does (Kingsbury and Alvaro, VLDB 2020). No value
+//! may be appended to the same list twice.
 //!
-//! Lists give away their history: whoever reads one sees who appended to it, and in which order. So it is known, of any
-//! two transactions that touched one list, which came first; of those whose appends nobody ever saw, that they came
-//! after everybody who did not see them. Time adds the rest: what had ended before another one began came first. The
-//! transactions have an order exactly if these relations have no cycle, since whatever order fits them all explains
-//! every read.
+//! A read of a list shows which transactions appended to it, and in which order. This orders the transactions that
+//! accessed the list. A transaction whose append was never observed comes after all readers of that list. Real time
+//! adds further edges: a transaction precedes those that start after it ends. The history is strictly serializable if
+//! and only if the graph has no cycle, because any topological order explains every read.
 //!
-//! A transaction of unknown outcome took effect if somebody saw one of its appends, and then all of it did.
+//! A transaction with an unknown outcome counts as fully committed if any of its appends was observed.
 
 mod dependencies;
 mod graph;
@@ -24,17 +23,17 @@ use super::{
     values::Values,
 };
 
-/// So many steps of a cycle are told.
+/// Maximum number of edges of a cycle to describe.
 const SHOWN_MAX: usize = 5;
 
-/// A transaction with its lists and values by number.
+/// A transaction whose lists and values are interned ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transaction {
     pub steps: Vec<Step>,
     pub start: u64,
-    /// `None`: its outcome is unknown, and so is what it read.
+    /// The end time. `None` if the transaction's outcome, and therefore the results of its reads, are unknown.
     pub end: Option<u64>,
-    /// Its index in the history.
+    /// The transaction's index in the history.
     pub source: usize,
 }
 
@@ -44,7 +43,7 @@ pub(super) enum Step {
     Read { list: u32, values: Vec<u32> },
 }
 
-/// The steps of a transaction; reads of unknown result are left out. `Err`: why its value makes no sense.
+/// Parses the steps of a transaction, omitting reads with unknown results. Returns an error if `value` is malformed.
 pub(super) fn steps(
     value: &Value,
     known: bool,
@@ -62,7 +61,7 @@ pub(super) fn steps(
                 let values = seen.iter().map(|value| values.number(value)).collect();
                 steps.push(Step::Read { list, values });
             }
-            (Kind::Read, _) => return Err("a list that was read is a list, or null: [\"r\", key, [1, 2]]"),
+            (Kind::Read, _) => return Err("a read must return a list or null: [\"r\", key, [1, 2]]"),
             (Kind::Write, _) => return Err("lists are appended to, not written: [\"append\", key, value]"),
         }
     }
@@ -75,7 +74,8 @@ pub(super) enum Judged {
     Undecided(String),
 }
 
-/// Decides whether `transactions` have an order. `names`: of the lists. `failed`: those that had no effect.
+/// Checks whether `transactions` are strictly serializable. `names` are the list names. `failed` are the transactions
+/// that had no effect.
 pub(super) fn judge(
     transactions: Vec<Transaction>,
     failed: &[Transaction],
@@ -89,20 +89,19 @@ pub(super) fn judge(
             let (first, second) = (teller.operation(first), teller.operation(second));
             let (value, list) = (values.value(value), &names[list as usize]);
             return Judged::Undecided(format!(
-                "{value} was appended to list {list} twice, by {first} and {second}, so that nobody knows who saw \
-                 whose: only lists of distinct values are decided"
+                "{value} was appended to list {list} twice, by {first} and {second}, so reads of it are ambiguous: only lists of distinct values can be checked"
             ));
         }
         Err(strange) => return Judged::Violated(tell_strange(&strange, failed, names, values, teller)),
     };
     let graph = dependencies::graph(&transactions, &orders, &appenders, &reads);
     let Some(cycle) = graph.cycle(true) else { return Judged::Holds };
-    // If time is not needed to refute it, a cycle without it says more.
+    // Prefer a cycle without real-time edges, because it shows that the history is not even serializable.
     let timeless = graph.cycle(false);
     let only_in_time = timeless.is_none();
     let cycle = timeless.unwrap_or(cycle);
     let sources: Vec<usize> = cycle.iter().map(|(node, _)| transactions[*node as usize].source).collect();
-    let mut sentence = "these transactions have no order: ".to_owned();
+    let mut sentence = "these transactions form a dependency cycle: ".to_owned();
     for (place, (_, why)) in cycle.iter().enumerate().take(SHOWN_MAX) {
         let (one, next) = (teller.operation(sources[place]), teller.operation(sources[(place + 1) % sources.len()]));
         sentence += &format!("{}{one} came before {next}, ", if place == 0 { "" } else { "; " });
@@ -112,7 +111,7 @@ pub(super) fn judge(
         sentence += &format!("; and so on, through {} transactions, back to the first", cycle.len());
     }
     if only_in_time {
-        sentence += " (they would have one if it did not matter when they ran: this is serializable, but not strictly)";
+        sentence += " (the cycle depends on real-time order: this is serializable, but not strictly)";
     }
     let last = sources.iter().copied().max_by_key(|&source| teller.history.operations[source].end);
     Judged::Violated(Finding { sentence, offending: last.into_iter().collect(), witness: sources })
@@ -127,14 +126,14 @@ fn tell_strange(
 ) -> Finding {
     let name = |list: u32| &names[list as usize];
     let (sentence, offending, others) = match *strange {
-        Strange::AppendedTwice { .. } => unreachable!("that is undecided"),
+        Strange::AppendedTwice { .. } => unreachable!("the caller handles duplicate appends"),
         Strange::NeverAppended { reader, list, value } => {
             let step = Step::Append { list, value };
             let by = failed.iter().find(|transaction| transaction.steps.contains(&step)).map(|failed| failed.source);
             let (who, what) = (teller.operation(reader), values.value(value));
             let why = match by {
-                Some(by) => format!("which only {} appended, without effect", teller.operation(by)),
-                None => "which nobody appended".to_owned(),
+                Some(by) => format!("which was appended only by the failed transaction {}", teller.operation(by)),
+                None => "which was never appended".to_owned(),
             };
             (format!("{who} saw {what} in list {}, {why}", name(list)), reader, by)
         }
@@ -145,19 +144,22 @@ fn tell_strange(
         Strange::Disagreement { reader, other, list } => {
             let (who, other_one) = (teller.operation(reader), teller.operation(other));
             let sentence = format!(
-                "{who} and {other_one} saw list {} in two orders: neither is the beginning of the \
-                                    other",
+                "{who} and {other_one} saw list {} in two orders: neither is a prefix of the other",
                 name(list)
             );
             (sentence, reader, Some(other))
         }
         Strange::Reversed { reader, appender, list } => {
             let (who, by) = (teller.operation(reader), teller.operation(appender));
-            (format!("{who} saw what {by} appended to list {} in another order", name(list)), reader, Some(appender))
+            (format!("{who} saw the appends of {by} to list {} out of order", name(list)), reader, Some(appender))
         }
         Strange::NotItsOwn { reader, list } => {
             let who = teller.operation(reader);
-            (format!("{who} read list {} otherwise than it had just read or appended to it", name(list)), reader, None)
+            (
+                format!("{who} read list {} with a result that contradicts its own reads or appends", name(list)),
+                reader,
+                None,
+            )
         }
     };
     Finding { sentence, offending: vec![offending], witness: [offending].into_iter().chain(others).collect() }

@@ -1,12 +1,14 @@
-//! Histories of events mean the same in every format, and what they mean is what trying all orders says.
+//! Tests that an event history gets the same verdict in every format, and that this verdict matches a brute-force
+//! search.
 
 use super::*;
 
-/// A client's event: who, what type, what, and the value.
+/// A client event: process, event type, operation and value.
 type Told = (u32, &'static str, Verb, Value);
 
-/// Three clients take turns: who is idle invokes something, who is busy completes it. After an unknown outcome a client
-/// goes on under a new number. A read of nothing says nothing.
+/// Builds the events and operations of three clients. At each step, an idle client invokes an operation and a busy
+/// client completes its operation. After an unknown outcome, the client continues under a new process number. Reads of
+/// nil are marked as failed, so that they are ignored.
 fn tell(steps: Vec<(u32, (Verb, Value, bool), Outcome)>) -> (Vec<Told>, Vec<Operation>) {
     let (mut events, mut operations): (Vec<Told>, Vec<Operation>) = (Vec::new(), Vec::new());
     let mut busy: [Option<usize>; 3] = [None; 3];
@@ -35,7 +37,7 @@ fn tell(steps: Vec<(u32, (Verb, Value, bool), Outcome)>) -> (Vec<Told>, Vec<Oper
     (events, operations)
 }
 
-/// What an invocation says of a value: reads do not know yet what they will see.
+/// Returns `value` as it appears in an invocation, with the results of reads replaced by null.
 fn asked(value: &Value) -> Value {
     let mut value = value.clone();
     for step in value.as_array_mut().into_iter().flatten().filter(|step| step[0] == "r") {

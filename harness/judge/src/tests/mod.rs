@@ -1,6 +1,6 @@
-//! Agreement with a search over all orders, for each model; converters and readers on whatever comes.
+//! Compares the checker of each model with a brute-force search, and fuzzes the parsers.
 //!
-//! `PROPTEST_CASES=100000 cargo test --release -p ferret --lib judge::` compares as many histories for each.
+//! `PROPTEST_CASES=100000 cargo test --release -p ferret --lib judge::` compares 100,000 histories per test.
 
 mod formats;
 
@@ -29,25 +29,25 @@ fn operation(process: u32, verb: Verb, value: Value, span: (u64, u64), outcome: 
 fn history(operations: Vec<Operation>) -> History {
     let names = |prefix: &str| (0..4).map(|number| format!("{prefix}{number}")).collect();
     let (processes, keys) = (names("p"), names("k"));
-    // Of lines it would be refused that a process does two things at once, which orders do not care about; and in
-    // Jepsen's own formats, a read of nothing says nothing.
+    // The other formats do not suit generated histories: JSON Lines rejects overlapping operations of one process, and
+    // the Jepsen formats ignore reads of nil.
     let format = Format::Porcupine;
     History { format, operations, processes, keys, model: None, other_kinds: Vec::new(), skipped: 0 }
 }
 
 fn judged(history: &History, model: ModelKind) -> Judgement {
-    // The maps among Porcupine's data begin with another value.
+    // Override the initial value, which is `""` for Porcupine's key-value histories.
     let initial = (model == ModelKind::KeyValue).then_some(Value::Null);
     let options = Options { model: Some(model), initial, ..Options::default() };
     judge("test", "", history, &options, &AtomicBool::new(false)).expect("the operations fit the model")
 }
 
-/// The state of any model, as plainly as possible.
+/// The state of any model in the brute-force reference checker.
 #[derive(Clone, Debug, PartialEq)]
 struct Plain(Vec<Value>);
 
 impl Plain {
-    /// All states in which `operation` may leave this one, if it takes effect.
+    /// Returns all states that can result if `operation` takes effect in this state.
     fn after(&self, operation: &Operation) -> Vec<Plain> {
         let known = operation.outcome == Outcome::Ok;
         let value = &operation.value;
@@ -82,7 +82,7 @@ impl Plain {
             Verb::Dequeue if value.is_null() => same(state.is_empty()),
             Verb::Dequeue if state.first() == Some(value) => vec![Plain(state[1..].to_vec())],
             Verb::Dequeue => vec![],
-            Verb::Drain => unreachable!("it is in steps"),
+            Verb::Drain => unreachable!("the caller splits a drain into steps"),
             Verb::Acquire if state[0].is_null() => set(json!(operation.process)),
             Verb::Release if state[0] == json!(operation.process) => set(Value::Null),
             Verb::Acquire | Verb::Release => vec![],
@@ -104,7 +104,7 @@ impl Plain {
     }
 }
 
-/// The first value of an unordered queue's state, which has its values behind it.
+/// Marks a state as an unordered queue. The marker is the first element, and the queued values follow.
 const BAG: &str = "bag";
 
 impl Plain {
@@ -112,7 +112,7 @@ impl Plain {
         self.0.first().is_some_and(|first| first == BAG)
     }
 
-    /// Without `value`, if it has that: first of all, unless it is without order.
+    /// Returns the state after dequeuing `value`, if that is possible. In a FIFO queue, `value` must be at the head.
     fn without(&self, value: &Value) -> Option<Plain> {
         let from = usize::from(self.is_bag());
         let place =
@@ -135,7 +135,8 @@ impl Plain {
     }
 }
 
-/// Whether some order of the operations is allowed: each is tried next unless another ended before it began.
+/// Returns whether the operations are linearizable, by brute force. Each operation is tried next unless another ended
+/// before it started.
 fn exists(left: &[Operation], state: &Plain) -> bool {
     if left.iter().all(|operation| operation.end.is_none()) {
         return true;
@@ -145,7 +146,7 @@ fn exists(left: &[Operation], state: &Plain) -> bool {
         let rest: Vec<Operation> =
             left.iter().enumerate().filter(|(i, _)| *i != index).map(|(_, o)| o.clone()).collect();
         match left[index].value.as_array().filter(|_| left[index].verb == Verb::Drain).map(Vec::as_slice) {
-            // What is left of it is tried like any other operation.
+            // Dequeue the drain's first value, and treat the rest of the drain as another operation.
             Some([first, more @ ..]) => {
                 let more = Operation { value: json!(more), ..left[index].clone() };
                 let rest: Vec<Operation> = rest.into_iter().chain([more]).collect();
@@ -169,21 +170,22 @@ fn agrees(mut operations: Vec<Operation>, model: ModelKind, initial: Plain) -> R
         Verdict::Holds | Verdict::Vacuous => prop_assert!(expected, "{verdict:?}"),
         other => prop_assert!(false, "{other:?}"),
     }
-    // What ended before the operation that the witness names can be placed, with that operation it cannot. (Of several
-    // objects that are to blame, the witness is about one only; queues and lists have witnesses of another kind.)
+    // The prefix before the offending operation must be linearizable, and the prefix that includes it must not be. Skip
+    // this check if several objects are violated, because the witness covers only one. Also skip it for queues and
+    // lists, whose witnesses have a different form.
     let by_pattern = matches!(model, ModelKind::Queue | ModelKind::UnorderedQueue | ModelKind::ListAppend);
     if let ([stuck], [_], false) = (verdict.offending.as_slice(), verdict.violated.as_slice(), by_pattern) {
         let all = history(operations.clone());
         let stuck = judged(&all, model).offending.first().copied().unwrap_or(*stuck);
         let horizon = operations[stuck].end.expect("an operation that must be placed");
-        // What has not ended by then may have taken effect.
+        // Operations that have not ended by `horizon` may or may not have taken effect.
         let cut = |last: bool| -> Vec<Operation> {
             let before = operations.iter().filter(|operation| operation.start <= horizon);
             let ended = |end: &u64| *end < horizon || (last && *end == horizon);
             before.map(|operation| Operation { end: operation.end.filter(ended), ..operation.clone() }).collect()
         };
         prop_assert!(exists(&cut(false), &initial), "the prefix has an order");
-        prop_assert!(!exists(&cut(true), &initial), "the operation has a place");
+        prop_assert!(!exists(&cut(true), &initial), "the offending operation can be linearized");
     }
     Ok(())
 }
@@ -192,11 +194,11 @@ fn outcomes() -> impl Strategy<Value = Outcome> {
     prop_oneof![6 => Just(Outcome::Ok), 2 => Just(Outcome::Unknown), 1 => Just(Outcome::Failed)]
 }
 
-/// Up to six operations of the given kinds, whose spans overlap in all ways.
+/// Generates up to six operations of the given kinds, with arbitrarily overlapping intervals.
 fn operations(kinds: impl Strategy<Value = (Verb, Value, bool)>) -> impl Strategy<Value = Vec<Operation>> {
     let one = (0_u32..3, kinds, (0_u64..16, 0_u64..6), outcomes());
     let build = |(process, (verb, value, refused), span, outcome)| {
-        // What a drain of unknown outcome took, nobody can judge.
+        // The checker does not accept drains with an unknown outcome.
         let outcome = if (verb, outcome) == (Verb::Drain, Outcome::Unknown) { Outcome::Ok } else { outcome };
         Operation { refused, ..operation(process, verb, value, span, outcome) }
     };
@@ -238,7 +240,8 @@ fn drains() -> impl Strategy<Value = (Verb, Value, bool)> {
     proptest::collection::vec(1..=3, 0..=3).prop_map(|values| (Verb::Drain, json!(values), false))
 }
 
-/// Distinct values, dequeued at most once, some blindly, some by drains.
+/// Generates queue histories with distinct values, each dequeued at most once. They include drains and dequeues with an
+/// unknown outcome.
 fn distinct_queues(drains_max: usize) -> impl Strategy<Value = Vec<Operation>> {
     let span = || (0_u64..16, 0_u64..6);
     let drains = proptest::collection::vec((0_u64..16, 0_u64..16, any::<bool>()), drains_max.min(1)..=drains_max);
@@ -274,7 +277,7 @@ fn one() -> Plain {
     Plain(vec![Value::Null])
 }
 
-/// Every value is written once, by a write or by a compare-and-set.
+/// Generates register histories in which each value is written once, by a write or a compare-and-set.
 fn distinct_registers() -> impl Strategy<Value = Vec<Operation>> {
     let seen = || prop_oneof![1 => Just(Value::Null), 5 => (0_u64..4).prop_map(|value| json!(value))];
     let kind = prop_oneof![
@@ -302,7 +305,7 @@ fn sums() -> impl Strategy<Value = (Verb, Value, bool)> {
     (0_i64..5).prop_map(|sum| (Verb::Read, json!(sum), false))
 }
 
-/// What a read of a set may return, in order; now and then something twice.
+/// Generates a set read with a sorted result, which occasionally contains a duplicate.
 fn elements() -> impl Strategy<Value = (Verb, Value, bool)> {
     let subset = proptest::sample::subsequence(vec![1, 2, 3], 0..=3);
     (subset, proptest::bool::weighted(0.03)).prop_map(|(mut elements, twice)| {
@@ -312,7 +315,7 @@ fn elements() -> impl Strategy<Value = (Verb, Value, bool)> {
     })
 }
 
-/// Transactions over two lists, to which each value is appended once; they mostly see what could be there.
+/// Generates transactions over two lists. Each value is appended to a list once, and most reads are plausible.
 fn list_transactions() -> impl Strategy<Value = Vec<Operation>> {
     let seen = proptest::sample::subsequence((0_u64..5).collect::<Vec<_>>(), 0..=3);
     let seen = (seen, proptest::bool::weighted(0.2)).prop_map(|(mut seen, turned)| {
@@ -336,7 +339,7 @@ fn list_transactions() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Transactions whose reads saw what is there if they are done one after the other, but for one, perhaps.
+/// Generates transactions whose reads match a serial execution, except for at most one corrupted read.
 fn likely_lists() -> impl Strategy<Value = Vec<Operation>> {
     (list_transactions(), proptest::option::weighted(0.5, (0_usize..6, 0_usize..3))).prop_map(
         |(mut operations, spoilt)| {
@@ -365,7 +368,7 @@ fn likely_lists() -> impl Strategy<Value = Vec<Operation>> {
     )
 }
 
-/// As many histories as `PROPTEST_CASES` says, or so many that the tests are quick.
+/// Returns the number of histories per test: `PROPTEST_CASES`, or a default that keeps the tests fast.
 fn cases() -> u32 {
     std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(5_000)
 }

@@ -1,4 +1,5 @@
-//! A minimal AMQP client with one channel. The drain needs the properties and error codes that the workload's hides.
+//! A minimal AMQP client with one channel. The drain needs message properties and error codes, which the workload's
+//! client does not expose.
 
 use std::{collections::VecDeque, time::Duration};
 
@@ -13,7 +14,7 @@ use warren::amqp::{codec, codec::Frame};
 
 use crate::real::sleep;
 
-/// A queue may need an election before it answers.
+/// The timeout for a reply from the broker. It allows for a leader election in the queue.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 pub const CHANNEL: u16 = 1;
 

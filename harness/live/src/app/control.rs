@@ -1,5 +1,5 @@
-//! What the application may ask Ferret for while it runs, over HTTP on this machine: a fault, an end to all of them, a
-//! verdict. Tests in any language cut, heal and ask.
+//! The local HTTP control API. A running application or test, in any language, uses it to inject faults, heal them and
+//! request a verdict.
 
 use std::{cell::RefCell, convert::Infallible, io, rc::Rc};
 
@@ -19,24 +19,24 @@ use crate::real::spawn;
 
 const BODY_BYTES_MAX: usize = 64 << 10;
 
-/// What was asked for.
+/// A request to the control API.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// A step, as in a scenario's timeline, in JSON.
+    /// Injects a fault, given as a timeline step in JSON.
     Fault(String),
     Heal,
     Verdict,
-    /// That the run ends.
+    /// Ends the run.
     End,
 }
 
-/// A reply, or why there is none: the asker's mistake.
+/// The JSON reply to a control request, or the reason why the request is invalid.
 pub type Answer = Result<Value, String>;
 
-/// Takes the answer, or why the run cannot go on.
+/// Sends the reply to the HTTP handler. The outer error is a failure that aborts the run.
 type Asker = oneshot::Sender<Result<Answer, String>>;
 
-/// Wishes that wait, each with whom to answer.
+/// The unanswered requests, each with its reply channel.
 type Waiting = Rc<RefCell<Vec<(Wish, Asker)>>>;
 
 pub struct Control {
@@ -59,7 +59,7 @@ impl Control {
                     async move { Ok::<_, Infallible>(respond(request, &host, &waiting).await) }
                 });
                 spawn(async move {
-                    // Whoever hangs up needs no answer.
+                    // An error means that the client has disconnected and needs no reply.
                     let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), serve).await;
                 });
             }
@@ -71,7 +71,7 @@ impl Control {
         !self.waiting.borrow().is_empty()
     }
 
-    /// The oldest wish.
+    /// Removes and returns the oldest pending request.
     pub fn next(&self) -> Option<(Wish, Asker)> {
         let mut waiting = self.waiting.borrow_mut();
         (!waiting.is_empty()).then(|| waiting.remove(0))
@@ -80,9 +80,12 @@ impl Control {
 
 async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> Response<Full<Bytes>> {
     let header = |name| request.headers().get(&name).and_then(|value| value.to_str().ok());
-    // A page in a browser is somebody else's program, and must not break anything here.
+    // Reject requests from browsers, so that a web page cannot inject faults.
     if header(ORIGIN).is_some() || header(HOST) != Some(host) {
-        return reply(StatusCode::FORBIDDEN, &json!({ "error": "this is for programs on this machine" }));
+        return reply(
+            StatusCode::FORBIDDEN,
+            &json!({ "error": "requests from browsers or for another host are refused: use FERRET_URL without an Origin header" }),
+        );
     }
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
     let body = match Limited::new(request.into_body(), BODY_BYTES_MAX).collect().await {
@@ -95,7 +98,7 @@ async fn respond(request: Request<Incoming>, host: &str, waiting: &Waiting) -> R
         "/end" => (Method::POST, Wish::End),
         "/verdict" => (Method::GET, Wish::Verdict),
         _ => {
-            let known = "there are POST /faults, POST /heal, POST /end and GET /verdict";
+            let known = "unknown path: the endpoints are POST /faults, POST /heal, POST /end and GET /verdict";
             return reply(StatusCode::NOT_FOUND, &json!({ "error": known }));
         }
     };

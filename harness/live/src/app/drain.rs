@@ -1,4 +1,5 @@
-//! Takes the application's messages out of its queues at the end, so that a missing message is not merely late.
+//! Empties the application's queues at the end of a run, to distinguish lost messages from messages that are still
+//! queued.
 //!
 //! Messages of other producers are requeued.
 
@@ -30,7 +31,8 @@ pub struct Drain<'a> {
     pub recorder: &'a Rc<Recorder>,
     pub node: NodeId,
     pub entrance: &'a str,
-    /// Tried first in every virtual host. The application's own logins follow.
+    /// The login that the drain tries first in every virtual host. If it fails, the drain tries the application's
+    /// logins.
     pub login: Login,
 }
 

@@ -1,7 +1,7 @@
-//! The three methods that come with every message, read where they lie. To parse them as any others takes longer than
-//! all the rest that a proxy does.
+//! Zero-copy parsing of `basic.publish`, `basic.deliver` and `basic.ack`. These methods accompany every message, and
+//! the general parser would take most of the proxy's time.
 
-/// One of them, as far as it matters here.
+/// A frequent AMQP method, with only the fields that the tracker needs.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Hot<'a> {
     Publish { exchange: &'a str, key: &'a str },
@@ -9,7 +9,7 @@ pub enum Hot<'a> {
     Ack { tag: u64, multiple: bool },
 }
 
-/// Reads a method frame's payload; `None` if it is another method, or not sound.
+/// Parses a method frame's payload. Returns `None` for other methods and for malformed input.
 pub fn read(payload: &[u8]) -> Option<Hot<'_>> {
     let (&[0, 60, 0, method], rest) = payload.split_first_chunk()? else { return None };
     match method {
@@ -37,7 +37,7 @@ pub fn read(payload: &[u8]) -> Option<Hot<'_>> {
     }
 }
 
-/// A short string, and what follows it.
+/// Parses an AMQP short string, and returns it with the remaining bytes.
 fn short(bytes: &[u8]) -> Option<(&str, &[u8])> {
     let (size, rest) = bytes.split_first()?;
     let (text, rest) = rest.split_at_checked(usize::from(*size))?;
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// The payload as the usual library writes it.
+    /// Returns the method's payload as the general codec encodes it.
     fn written(method: basic::AMQPMethod) -> Vec<u8> {
         let mut frame = Vec::new();
         codec::put_method(&mut frame, 1, &AMQPClass::Basic(method));

@@ -60,11 +60,11 @@ impl Intervals {
 
 #[derive(Default)]
 pub struct Disturbances {
-    /// A fault was active, or a node was down.
+    /// The intervals in which a fault was active or a node was down.
     pub active: Intervals,
     /// `active`, extended by the time that the cluster needs to recover.
     pub felt: Intervals,
-    /// When the faults began that the application itself asked for.
+    /// The start times of the faults that the application requested through the control API.
     pub requested: Vec<Time>,
     /// Some fault changed a node's clock, so messages can expire early.
     pub skews_clocks: bool,

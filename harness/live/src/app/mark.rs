@@ -1,14 +1,14 @@
-//! An identity on each message, in a header that neither side sees: put on before the broker, taken off before the
-//! consumer.
+//! Marks each message with an id in the `x-ferret-id` header. The proxy adds the header to a publish and removes it
+//! from a delivery, so the application never sees it.
 //!
-//! Content properties stay in their wire encoding: flags, content type, content encoding, headers, and others that
-//! nobody touches here. So what the application sent arrives as it was, to the byte.
+//! The content properties are edited in their wire encoding: flags, content type, content encoding, headers, and then
+//! the rest, which is copied. The application's properties therefore arrive byte for byte.
 
-/// How the header begins in wire encoding: the length of its name, the name, and that it is a string.
+/// The start of the encoded header: the length of its name, the name, and the type tag for a long string.
 const BEGIN: &[u8] = b"\x0bx-ferret-idS";
 const HEADERS: u16 = 1 << 13;
 
-/// The properties with the identity on them. `None` if they do not parse.
+/// Returns the properties with the id header added, or `None` if they do not parse.
 pub fn put(properties: &[u8], id: u64) -> Option<Vec<u8>> {
     let flags = u16::from_be_bytes(*properties.first_chunk()?);
     let headers = headers_at(properties, flags)?;
@@ -28,7 +28,7 @@ pub fn put(properties: &[u8], id: u64) -> Option<Vec<u8>> {
     Some(marked)
 }
 
-/// The identity, and the properties without it. `None` if there is none.
+/// Returns the id, and the properties without the id header. Returns `None` if there is no such header.
 pub fn take(properties: &[u8]) -> Option<(u64, Vec<u8>)> {
     let flags = u16::from_be_bytes(*properties.first_chunk()?);
     if flags & HEADERS == 0 {
@@ -38,7 +38,7 @@ pub fn take(properties: &[u8]) -> Option<(u64, Vec<u8>)> {
     let (length, rest) = properties[headers..].split_first_chunk::<4>()?;
     let length = u32::from_be_bytes(*length);
     let table = rest.get(..length as usize)?;
-    // Brokers may put headers into another order, and add some.
+    // Search for the header, because brokers may reorder headers and add others.
     let at = table.windows(BEGIN.len()).position(|bytes| bytes == BEGIN)?;
     let (size, value) = table[at + BEGIN.len()..].split_first_chunk::<4>()?;
     let value = value.get(..u32::from_be_bytes(*size) as usize)?;
@@ -61,14 +61,14 @@ pub fn take(properties: &[u8]) -> Option<(u64, Vec<u8>)> {
     Some((id, bare))
 }
 
-/// The header, in wire encoding. Its value tells whether the message had any before.
+/// Encodes the id header. A leading `-` in the value records that the message had no header table.
 fn entry(id: u64, had_none: bool) -> Vec<u8> {
     let value = format!("{}{id}", if had_none { "-" } else { "" });
     let size = (value.len() as u32).to_be_bytes();
     [BEGIN, &size, value.as_bytes()].concat()
 }
 
-/// Where the headers are, or would be: behind content type and content encoding.
+/// Returns the offset at which the header table is or would be: after the content type and content encoding.
 fn headers_at(properties: &[u8], flags: u16) -> Option<usize> {
     let mut at = 2;
     for flag in [1 << 15, 1 << 14] {
@@ -117,12 +117,12 @@ mod tests {
         fn what_was_put_on_comes_off_and_leaves_nothing(properties in properties(), id: u64) {
             let plain = encode_properties(&properties);
             prop_assert_eq!(take(&plain), None);
-            let marked = put(&plain, id).expect("sound properties take it");
+            let marked = put(&plain, id).expect("valid properties can be marked");
             let parsed = decode_properties(&marked).expect("a broker can read them");
             prop_assert!(parsed.headers().as_ref().is_some_and(|headers| headers.contains_key("x-ferret-id")));
-            // A broker that takes them apart may write them down in another order.
+            // A broker that decodes the headers may encode them in another order.
             for passed in [marked, encode_properties(&parsed).to_vec()] {
-                let (found, bare) = take(&passed).expect("it is on them");
+                let (found, bare) = take(&passed).expect("the mark is present");
                 prop_assert_eq!((found, decode_properties(&bare)), (id, decode_properties(&plain)));
             }
         }

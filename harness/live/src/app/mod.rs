@@ -58,22 +58,22 @@ use self::{
 };
 use super::{Broker, Live, LiveError, ground::Ground};
 
-/// What a command may be asked to do, and what it is told.
+/// The application under test: its command, environment and time limit.
 pub struct App<'a> {
-    /// The program and its arguments. None: whoever wants to use the cluster is told where it is.
+    /// The program and its arguments. If empty, Ferret prints the cluster's addresses and serves until it is stopped.
     pub command: &'a [OsString],
-    /// Further names under which it finds something: `NAME` for the first node's URL, `NAME=AMQP_HOST` for another one
-    /// of [`VARIABLES`].
+    /// Extra environment variables for the command. `NAME` gets the first node's URL. `NAME=AMQP_HOST` gets the value
+    /// of the named entry of [`VARIABLES`].
     pub variables: &'a [String],
-    /// After this long it is asked to end (SIGTERM). `None`: it ends by itself.
+    /// The time after which the command gets SIGTERM. With `None`, the command runs until it exits.
     pub lasts: Option<Duration>,
 }
 
-/// What a command finds in its environment.
+/// The environment variables that Ferret sets for the command.
 pub const VARIABLES: [&str; 8] =
     ["AMQP_URL", "AMQP_URLS", "AMQP_HOST", "AMQP_PORT", "AMQPS_URL", "AMQPS_URLS", "AMQPS_CA", "FERRET_URL"];
 
-/// Plays the scenario's timeline while the command runs, and does what it asks for.
+/// Runs the command under the scenario's timeline, serves its control requests, and judges the run.
 pub async fn play(
     scenario: &Scenario,
     seed: u64,
@@ -115,14 +115,14 @@ pub async fn play(
     Ok(session.judged(&ground, ending, command, !complete))
 }
 
-/// Whether there is such a program, at that path or where programs are looked for.
+/// Returns whether `program` exists, as a path or in `PATH`.
 fn is_installed(program: &OsStr) -> bool {
     let places = env::var_os("PATH").unwrap_or_default();
     Path::new(program).components().count() > 1 && Path::new(program).exists()
         || env::split_paths(&places).any(|place| place.join(program).exists())
 }
 
-/// What an application finds in its environment.
+/// Returns the environment variables for the application.
 fn variables(app: &App<'_>, urls: &[String], address: &str, control: &str, authority: &Path) -> Vec<(String, String)> {
     let (host, port) = address.split_once(':').unwrap_or((address, "5672"));
     let secure: Vec<String> = urls.iter().map(|url| url.replacen("amqp://", "amqps://", 1)).collect();
@@ -146,9 +146,10 @@ fn variables(app: &App<'_>, urls: &[String], address: &str, control: &str, autho
     known.iter().cloned().chain(renamed).collect()
 }
 
-/// `status` is `None` if Ferret ended the command. `complete` is false if the run was interrupted.
+/// Returns the `app-command` result. `status` is `None` if Ferret ended the command. `complete` is false if the run was
+/// interrupted.
 fn command_result(status: Option<ExitStatus>, recording: &Recording, complete: bool) -> InvariantResult {
-    let result = findings::holds("app-command", "the command ends well", 1, "commands");
+    let result = findings::holds("app-command", "the command exits successfully", 1, "commands");
     let (verdict, why) = match (&recording.amqp_1_client, status.filter(|status| !status.success())) {
         (Some(client), _) => (
             InvariantVerdict::Undecided,

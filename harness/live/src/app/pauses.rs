@@ -1,7 +1,8 @@
-//! How long each of the application's clients stood still: after it lost its connection, or while its publishes waited.
+//! Measures how long each of the application's clients made no progress: after a lost connection, or while waiting for
+//! confirms.
 //!
-//! A client that connects again has a new connection, and often a new name. So who goes on for whom is told by what
-//! they do: publish, or consume from the same queues.
+//! A client that reconnects has a new connection, often with a new name. Old and new connections are therefore matched
+//! by their work: publishing, or consuming from the same queues.
 
 use std::{
     cmp::Reverse,
@@ -16,31 +17,31 @@ use super::{
     recording::{LOST, Recording, Seen},
 };
 
-/// More than these nobody reads.
+/// The maximum number of pauses in a report.
 const TOLD_MAX: usize = 20;
-/// How the broker's own names for queues begin. Each connection gets another one.
+/// The prefix of server-named queues. Such a queue has a different name on each connection.
 const NAMED_BY_BROKER: &str = "amq.";
 
-/// What a connection was for: queues to consume from, and `None` to publish.
+/// The work of a connection: the queues that it consumes from, and `None` if it publishes.
 type Work<'a> = BTreeSet<Option<&'a str>>;
 
-/// One connection.
+/// The lifetime and work of one connection.
 struct Life<'a> {
-    /// Without the number that tells connections of one name apart.
+    /// The connection's name without its `#N` suffix.
     name: &'a str,
     opened: Nanos,
     lost: Option<Nanos>,
     work: Work<'a>,
 }
 
-/// A client, over all of its connections.
+/// The progress of one client across all of its connections.
 #[derive(Default)]
 struct Course {
-    /// Publishes that wait for an answer.
+    /// The number of publishes that await a confirm.
     open: usize,
-    /// Since when nothing has come of what it wants.
+    /// The start of the client's current pause.
     since: Option<Nanos>,
-    /// The longest time of that kind, and the connection on which it went on.
+    /// The start and end of the longest pause, and the connection on which the client resumed.
     longest: Option<(Nanos, Nanos, Option<usize>)>,
 }
 
@@ -59,7 +60,7 @@ impl Course {
     }
 }
 
-/// Of each client the longest one, and of all the longest first. `ended`: when the load was over.
+/// Returns each client's longest pause, longest first. `ended` is the time at which the workload ended.
 pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
     let seen = || state.seen.iter().take_while(|(at, _)| *at < ended);
     let mut of_channel: BTreeMap<ChannelId, usize> = BTreeMap::new();
@@ -105,7 +106,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
                 if reason == LOST && !lives[*client].work.is_empty() {
                     course.since.get_or_insert(*at);
                 } else if course.open == 0 {
-                    // It wants nothing more.
+                    // The client has no pending work, so it is not paused.
                     course.since = None;
                 }
             }
@@ -115,7 +116,7 @@ pub fn standstills(state: &Recording, ended: Nanos) -> Vec<Standstill> {
     let mut told: Vec<Standstill> = courses
         .into_iter()
         .filter_map(|(client, mut course)| {
-            // A publish that is merely in flight at the end is no standstill.
+            // A publish that is merely in flight at the end does not count as a pause.
             course.since.take_if(|since| course.open > 0 && ended.0 < since.0 + LAG);
             course.ends(ended, None);
             let (from, to, on) = course.longest?;
@@ -170,16 +171,16 @@ fn lives<'a>(
     lives
 }
 
-/// The first connection of the client that has this one.
+/// Maps each connection to the first connection of the same client.
 fn first_connections(lives: &[Life<'_>]) -> Vec<usize> {
     let mut after: Vec<Option<usize>> = vec![None; lives.len()];
     let mut taken = vec![false; lives.len()];
     follow(lives, &mut after, &mut taken, |life| vec![(life.name, life.work.clone())]);
     follow(lives, &mut after, &mut taken, |life| vec![life.work.clone()]);
-    // It may not have come to do all of it.
+    // A new connection may have resumed only part of the work.
     follow(lives, &mut after, &mut taken, |life| life.work.iter().copied().collect());
     let mut first: Vec<usize> = (0..lives.len()).collect();
-    // Whoever follows was opened later, and so has the higher number.
+    // A successor was opened later and has a higher index, so one pass is enough.
     for (one, next) in after.iter().enumerate() {
         if let Some(next) = next {
             first[*next] = first[one];
@@ -188,7 +189,7 @@ fn first_connections(lives: &[Life<'_>]) -> Vec<usize> {
     first
 }
 
-/// Finds for each lost connection the next one that is alike in one respect, and goes on for no other.
+/// Links each lost connection to the next connection that shares one of its `keys` and is not already a successor.
 fn follow<'a, K: Ord>(
     lives: &'a [Life<'a>],
     after: &mut [Option<usize>],
@@ -208,7 +209,7 @@ fn follow<'a, K: Ord>(
     for (at, number) in lost {
         let next = respects(&lives[number]).into_iter().filter_map(|respect| {
             let free = free.get_mut(&respect)?;
-            // Whatever was there before this loss was so before all later ones.
+            // Losses are sorted by time, so a connection opened before this loss cannot follow a later loss either.
             while free.front().is_some_and(|next| taken[*next] || lives[*next].opened <= at) {
                 free.pop_front();
             }

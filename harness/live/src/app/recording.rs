@@ -128,7 +128,7 @@ pub struct Channel {
     pub client: ClientId,
     pub opened: Time,
     pub end: Option<(Time, End)>,
-    /// Each `basic.qos` with `global`.
+    /// The time and prefetch of each `basic.qos` with the `global` flag.
     pub shared_prefetch: Vec<(Time, u16)>,
 }
 
@@ -184,9 +184,9 @@ pub struct Publish {
     /// Since when the publisher expects an answer: the publish, or the `tx.commit`.
     pub awaited: Option<Time>,
     pub answer: Option<(Time, Answer)>,
-    /// The broker returned it. The application saw that only if it set `mandatory`.
+    /// The broker returned the message. The application saw the return only if it set `mandatory`.
     pub returned: bool,
-    /// In wire encoding, without the mark.
+    /// The content properties in wire encoding, without Ferret's id header.
     pub properties: Box<[u8]>,
     pub body: Body,
 }
@@ -204,7 +204,7 @@ pub enum Answer {
     Nacked,
     /// By `tx.rollback`, or because the client closed the channel before a commit.
     RolledBack,
-    /// The channel ended first.
+    /// The channel ended before the broker answered.
     Interrupted,
 }
 
@@ -249,10 +249,10 @@ pub enum Settlement {
 /// A request that changes queues, exchanges or bindings.
 pub struct Request {
     pub client: ClientId,
-    /// `None` if it changes nothing, or the broker refused it.
+    /// `None` if the request changes nothing, or if the broker refused it.
     pub change: Option<Change>,
     pub asked: Time,
-    /// [`NEVER`] without an answer.
+    /// When the broker answered, or [`NEVER`].
     pub answered: Time,
     /// The message count in the answer.
     pub messages: Option<u32>,

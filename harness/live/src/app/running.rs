@@ -1,4 +1,4 @@
-//! The command that a run is for, from its start until nothing is left of it.
+//! Starts the user's command, and kills it and all its descendants when the run ends.
 
 use std::{
     ffi::OsString,
@@ -12,13 +12,15 @@ use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use crate::{LiveError, mask_urls_in};
 
-/// The variable that no other run has the same value of.
+/// The environment variable that identifies this run's processes. Its value is unique to the run.
 const MARK: &str = "FERRET_URL";
-/// A process that does not end, since its disk does not answer, is not waited for.
+/// The maximum number of kill passes. A process that is stuck in disk I/O may never exit.
 const PASSES_MAX: u32 = 100;
 
-/// Gets the mark before the command starts, and its process group after that, then waits until its standard input ends.
-/// Whoever is just being started has no mark yet, so it looks twice.
+/// A watchdog script that kills the command's processes when its standard input closes.
+///
+/// The script reads the marker variable before the command starts, and the process group afterwards. It scans `/proc`
+/// twice, because a process that is still starting does not have the marker yet.
 const GUARD: &str = r#"
 read -r mark && [ -n "$mark" ] && {
     read -r group && read -r _
@@ -32,30 +34,31 @@ read -r mark && [ -n "$mark" ] && {
 }
 "#;
 
-/// The user's command, with all that it starts.
+/// The user's command and its descendant processes.
 pub struct Running {
     child: Option<Child>,
     status: Option<ExitStatus>,
-    /// Ends the command, should this process be killed.
+    /// The watchdog process, which kills the command if Ferret is killed.
     guard: Option<Child>,
-    /// A variable of this run's own, by which whatever the command started is known: each process hands it on to those
-    /// that it starts.
+    /// A `NAME=value` environment entry that is unique to this run. Child processes inherit it, so it identifies the
+    /// command's descendants.
     mark: String,
 }
 
 impl Running {
-    /// Without a command, the variables are printed, for whoever wants to use the cluster until the run is stopped.
+    /// Starts the command with `variables` in its environment. Without a command, prints the variables so that the user
+    /// can connect to the cluster.
     pub fn start(command: &[OsString], variables: &[(String, String)]) -> Result<Self, LiveError> {
         let [program, arguments @ ..] = command else {
             let lines: String = variables.iter().map(|(name, value)| format!("{name}={}\n", shown(value))).collect();
-            io::stdout().write_all(lines.as_bytes()).map_err(LiveError::io("say where the cluster is"))?;
+            io::stdout().write_all(lines.as_bytes()).map_err(LiveError::io("print the cluster's addresses"))?;
             return Ok(Self { child: None, status: None, guard: None, mark: String::new() });
         };
         let mut command = Command::new(program);
         command
             .args(arguments)
             .envs(variables.iter().map(|(name, value)| (name, value)))
-            // With all that it starts, it can be ended as one.
+            // With a separate process group, one signal reaches the command and its children.
             .process_group(0);
         let mark = variables.iter().find(|(name, _)| name == MARK).map(|(name, value)| format!("{name}={value}"));
         let mark = mark.unwrap_or_default();
@@ -80,7 +83,7 @@ impl Running {
     fn signal(&self, signal: Signal) {
         let process = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok());
         if let Some(group) = process.and_then(Pid::from_raw) {
-            // Nobody may be left.
+            // This fails if all processes of the group have exited.
             let _ = kill_process_group(group, signal);
         }
     }
@@ -89,13 +92,13 @@ impl Running {
         self.signal(Signal::TERM);
     }
 
-    /// Ends what is left of it.
+    /// Kills the command and its remaining descendants, and returns the command's exit status.
     pub fn end(&mut self) -> Option<ExitStatus> {
         self.signal(Signal::KILL);
-        // Whoever is found may have started another one meanwhile.
+        // Repeat, because a process may fork before it is killed.
         let _ = !self.mark.is_empty() && (0..PASSES_MAX).all(|_| end_marked(&self.mark));
         if let Some(mut guard) = self.guard.take() {
-            // It may be gone by itself.
+            // The watchdog may have exited already.
             let _ = guard.kill();
             let _ = guard.wait();
         }
@@ -118,7 +121,7 @@ fn shown(value: &str) -> String {
     if is_default { value.to_owned() } else { mask_urls_in(value) }
 }
 
-/// Its standard input ends with this process, however that ends.
+/// Starts the watchdog. Its standard input closes when Ferret exits, even after SIGKILL.
 fn start_guard(mark: &str) -> Result<Child, LiveError> {
     let mut guard = Command::new("sh")
         .args(["-c", GUARD])
@@ -134,12 +137,12 @@ fn start_guard(mark: &str) -> Result<Child, LiveError> {
     Ok(guard)
 }
 
-/// Ends the processes with this variable in their environment, whatever session or group they are in; whether there
+/// Kills all processes that have `mark` in their environment, in any session or process group. Returns whether there
 /// were any.
 fn end_marked(mark: &str) -> bool {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let marked = processes.filter(|process| {
-        // Those of others cannot be read, nor those that are gone.
+        // The read fails for other users' processes and for processes that have exited.
         let environment = fs::read(process.path().join("environ")).unwrap_or_default();
         environment.split(|byte| *byte == 0).any(|variable| variable == mark.as_bytes())
     });

@@ -1,4 +1,5 @@
-//! A run of somebody's application, from its first connection to the verdict on it, which it may ask for meanwhile.
+//! One run of the user's application: handles control requests, heals, drains and computes the verdict. The application
+//! can also request a verdict during the run.
 
 use std::{rc::Rc, sync::atomic::AtomicBool, time::Duration};
 
@@ -23,9 +24,9 @@ use super::{
 };
 use crate::{Broker, Live, LiveError, ground::Ground};
 
-/// A node that was ended comes back within this time: RabbitMQ may take its time.
+/// The minimum time allowed for a stopped node to become ready again. RabbitMQ can be slow to start.
 const RETURN_LIMIT: Duration = Duration::from_secs(120);
-/// A step whose target is not known yet may take so long to begin.
+/// How long a requested fault may wait for its target, such as a queue leader, to become known.
 const BEGIN_LIMIT: Duration = Duration::from_secs(11);
 
 /// The drain waits at least this long for a missing message, even with a shorter `liveness`.
@@ -40,7 +41,7 @@ pub struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Does what the application wishes for.
+    /// Executes a request to the control API.
     pub async fn answer(&mut self, ground: &mut Ground, wish: Wish) -> Result<Answer, LiveError> {
         match wish {
             Wish::Fault(text) => self.begin_fault(ground, &text).await,
@@ -76,11 +77,13 @@ impl Session<'_> {
         completed(ground.wait(&AtomicBool::new(false), BEGIN_LIMIT, Faults::On, has_begun).await)?;
         if !has_begun(ground) {
             ground.timeline.scheduler.withdraw(fault);
-            return Ok(Err("it has not begun: who leads the queue is not known".to_owned()));
+            return Ok(Err("the fault did not start: the queue's leader is unknown".to_owned()));
         }
         if names_nodes && ground.timeline.scheduler.record(fault).nodes.is_empty() {
             ground.timeline.scheduler.withdraw(fault);
-            return Ok(Err("it hit no node: nobody leads its queue. Has a client declared it?".to_owned()));
+            return Ok(Err(
+                "the fault hit no node: its queue has no leader. Has a client declared the queue?".to_owned()
+            ));
         }
         if let Some(nothing) = ground.timeline.end_idle(fault, &mut ground.cluster)? {
             ground.timeline.scheduler.withdraw(fault);
@@ -93,7 +96,7 @@ impl Session<'_> {
     /// After a heal, waits until every node accepts clients.
     pub async fn wait_for_nodes(&self, ground: &mut Ground) -> Result<(), LiveError> {
         let (nodes, limit) = (ground.cluster.nodes(), self.scenario.run.liveness.max(RETURN_LIMIT));
-        // Each may have been about to end when it was taken for one that runs.
+        // A node may have been exiting when the heal saw it as running. Heal again, at most once for each node.
         for _ in &nodes {
             match ground.cluster.ready(&nodes, limit).await {
                 Err(LiveError::Ended { .. }) => ground.heal()?,
@@ -103,7 +106,7 @@ impl Session<'_> {
         ground.cluster.ready(&nodes, limit).await
     }
 
-    /// The application's work ends now.
+    /// Returns an [`Ending`] at the current time.
     pub fn ending(&self, is_cut_short: bool) -> Ending {
         Ending { at: self.recorder.now(), is_cut_short, liveness: nanos(self.scenario.run.liveness) }
     }
@@ -155,7 +158,7 @@ impl Session<'_> {
     }
 }
 
-/// What a test needs of a verdict.
+/// Returns the JSON body of the reply to `GET /verdict`.
 fn summary(record: &RunRecord, ledger: &MessageLedger) -> Value {
     let violated = record.invariants.iter().filter(|result| result.verdict == InvariantVerdict::Violated);
     let violated: Vec<Value> = violated

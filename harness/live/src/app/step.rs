@@ -1,13 +1,13 @@
-//! A step that a running application asks for: the same as in a scenario's timeline, in JSON.
+//! Parses a fault request from the control API: a timeline step in JSON.
 
 use ferret_scenario::{Expect, Scenario, Step};
 
 use crate::{Broker, impossible, refused};
 
-/// Reads `{"kill": {"node": "leader:orders"}, "for": "3s"}`. Without `at`, it begins at once.
+/// Parses a step such as `{"kill": {"node": "leader:orders"}, "for": "3s"}`. Without `at`, the step begins immediately.
 ///
 /// # Errors
-/// In words: what is wrong with it.
+/// Returns a message if the step is invalid or not supported with this broker.
 pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenario, Step), String> {
     let mut step: toml::Table = serde_json::from_str(json).map_err(|error| {
         format!("{error}; send a step as in a scenario's timeline: {{\"kill\": {{\"node\": \"n1\"}}, \"for\": \"3s\"}}")
@@ -17,7 +17,7 @@ pub fn read(scenario: &Scenario, broker: &Broker, json: &str) -> Result<(Scenari
     }
     let around =
         Scenario { steps: Vec::new(), swarm: None, repro: None, expect: Expect::default(), ..scenario.clone() };
-    // What is to start again was ended by somebody else's request.
+    // Validation requires a kill before a restart. The real kill was an earlier request, so add a placeholder.
     let before = match step.get("restart") {
         Some(target) => format!("{{ at = \"0s\", kill = {target} }}, "),
         None => String::new(),
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn what_is_no_step_is_refused_with_its_reason() {
-        let why = |json| read_step(json).expect_err("it is no step");
+        let why = |json| read_step(json).expect_err("the step is invalid");
         assert!(why(r#"{"kil": {"node": "n1"}}"#).contains("`kil`"), "{}", why(r#"{"kil": {"node": "n1"}}"#));
         assert!(why(r#"{"kill": {"node": "leader:invoices"}}"#).contains("invoices"));
         assert!(why(r#"{"reset": {"client": "p"}}"#).contains("your own: reset"));

@@ -1,4 +1,4 @@
-//! Whom applications meet that connect by TLS: this machine, as an authority of this run's own says.
+//! TLS termination in the proxy, with a certificate for localhost signed by a CA that is generated for each run.
 
 use std::{
     fs,
@@ -11,18 +11,18 @@ use warren::platform::real::{Identity, RealStream};
 
 use crate::LiveError;
 
-/// What a TLS client begins with. No AMQP client begins with that.
+/// The first byte of a TLS handshake. A plain AMQP connection never starts with this byte.
 const HANDSHAKE: u8 = 22;
 
 #[derive(Clone)]
 pub struct Tls {
     identity: Identity,
-    /// The certificate that an application has to trust.
+    /// The path of the CA certificate that the application must trust.
     pub authority: PathBuf,
 }
 
 impl Tls {
-    /// Makes new certificates, and leaves them below `folder` for as long as the run takes.
+    /// Generates the certificates and stores them under `folder` for the duration of the run.
     pub fn new(folder: &Path) -> Result<Self, LiveError> {
         let folder = folder.join("tls");
         let file = |name: &str| std::path::absolute(folder.join(name)).unwrap_or_default();
@@ -40,7 +40,7 @@ impl Tls {
         Ok(Self { identity, authority })
     }
 
-    /// The client's stream, whether it speaks TLS or not.
+    /// Wraps a client's stream, with TLS if its first byte starts a TLS handshake.
     pub async fn greet(&self, stream: TcpStream) -> RealStream {
         let mut first = [0];
         match stream.peek(&mut first).await {
@@ -50,7 +50,7 @@ impl Tls {
     }
 }
 
-/// An authority, and what it says of this machine, with the key to that.
+/// Generates a CA certificate, a server certificate for localhost, and the server's private key, in PEM format.
 fn certificates() -> Result<[String; 3], rcgen::Error> {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

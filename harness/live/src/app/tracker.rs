@@ -29,7 +29,7 @@ use super::{
 const METHOD: u8 = 1;
 const HEADER: u8 = 2;
 const BODY: u8 = 3;
-/// Type, channel and size.
+/// The size of a frame header: type, channel and payload size.
 const HEAD_BYTES: usize = 7;
 /// Class, weight and body size precede the properties in a content header.
 const FIXED_BYTES: usize = 12;
@@ -88,7 +88,7 @@ fn parts(frame: &[u8]) -> (u8, u16, &[u8]) {
     (frame[0], u16::from_be_bytes([frame[1], frame[2]]), &frame[HEAD_BYTES..frame.len() - 1])
 }
 
-/// Writes a content header, with other properties if there are any.
+/// Writes a content header frame. If `properties` is given, it replaces the frame's properties.
 fn put_header(out: &mut Vec<u8>, frame: &[u8], properties: Option<&[u8]>) {
     let Some(properties) = properties else { return out.extend_from_slice(frame) };
     out.extend_from_slice(&frame[..3]);

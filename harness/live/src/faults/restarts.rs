@@ -10,7 +10,7 @@ use super::Timeline;
 use crate::{LiveError, READY_LIMIT, cluster::Cluster, deeds::Deed};
 
 impl Timeline {
-    /// Starts the node unless it runs. It is recorded as up when it serves clients.
+    /// Starts the node, or returns false if it is already running. `NodeUp` is recorded once the node accepts clients.
     pub(super) fn start(&mut self, node: NodeId, cluster: &mut Cluster) -> Result<bool, LiveError> {
         if let Some(ways) = self.dark.remove(&node) {
             cluster.wires.join(&ways);
@@ -51,7 +51,8 @@ impl Timeline {
         self.delay
     }
 
-    /// Stops the clock of each rolling restart that waits for a node. If a node fails to boot, the rest is cancelled.
+    /// Postpones the remaining operations of each rolling restart that is waiting for a node. If a node fails to boot,
+    /// they are cancelled.
     pub(super) fn pace_rolling_restarts(&mut self, now: Nanos, cluster: &Cluster) {
         let elapsed = now.0 - std::mem::replace(&mut self.paced_at, now).0;
         let stuck = cluster.booting().find(|(_, lasted)| *lasted > READY_LIMIT).map(|(node, _)| node);

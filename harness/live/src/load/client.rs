@@ -1,4 +1,4 @@
-//! A publisher and a consumer of a load.
+//! The publisher and consumer tasks of `ferret load`.
 
 use std::{collections::VecDeque, future::Future, pin::Pin, rc::Rc, time::Duration};
 
@@ -13,27 +13,27 @@ use warren::platform::real::RealPlatform;
 use super::tally::Tally;
 use crate::sleep;
 
-/// A body begins with the time at which it was due.
+/// The minimum body size. Each body starts with the message's scheduled send time.
 pub const BODY_BYTES_MIN: usize = 8;
 
-/// For messages whose time says nothing.
+/// The timestamp of backlog messages, whose latency is not measured.
 const NO_TIME: u64 = u64::MAX;
 
 pub(super) type Client = Pin<Box<dyn Future<Output = Result<(), String>>>>;
 
-/// What a publisher has to do.
+/// The workload of one publisher.
 #[derive(Clone, Copy)]
 pub(super) struct Work {
-    /// All of these, and wait for their confirms; or as long as the load lasts.
+    /// The number of messages to publish and await confirms for. With `None`, the publisher runs until the load ends.
     pub(super) messages: Option<u64>,
-    /// The time between two; `None`: as soon as there is room.
+    /// The time between publishes. With `None`, only the in-flight limit restricts the rate.
     pub(super) interval: Option<Duration>,
     pub(super) in_flight: usize,
     pub(super) body: usize,
     pub(super) until: Option<Duration>,
 }
 
-/// Runs all of them; ends with the first that fails.
+/// Runs all clients concurrently, and returns at the first error.
 pub(super) async fn all(clients: Vec<Client>) -> Result<(), String> {
     let mut running: tokio::task::JoinSet<Result<(), String>> = tokio::task::JoinSet::new();
     for client in clients {
@@ -56,7 +56,7 @@ pub(super) async fn publish(
     let mut link = NativeLink::open(&platform, &url, &setup).await?;
     let route = Route { exchange: String::new(), key: setup.queue, mandatory: false };
     let mut body = vec![b'.'; work.body.max(BODY_BYTES_MIN)];
-    // When each publish was due that is not confirmed; the first is the one with the tag after `settled`.
+    // The scheduled send time of each unconfirmed publish. The first entry has the delivery tag `settled + 1`.
     let mut open: VecDeque<Option<Duration>> = VecDeque::new();
     let (mut settled, mut waiting, mut sent) = (0, 0, 0_u64);
     let mut blocked: Option<Duration> = None;

@@ -1,11 +1,11 @@
-//! `ferret load`: how fast a broker is, as its clients see it.
+//! `ferret load`: measures a broker's throughput and latency from the client side.
 //!
-//! Publishers follow a timetable. The latency of a message counts from the time at which it was due, not from the time
-//! at which there was room for it: a broker that stands still for a second delays all that was due in that second, and
-//! would else be charged for one message. Without a rate, a message is due when there is room for it.
+//! Publishers follow a schedule, and latency counts from a message's scheduled send time. This avoids coordinated
+//! omission: a one-second stall counts against every message scheduled in that second, not just one. Without a rate, a
+//! message is scheduled as soon as the in-flight limit allows.
 //!
-//! All clients are tasks of one thread, with a connection for each: a few ten thousand messages a second are the most
-//! that they can do.
+//! All clients run on one thread, each with one connection. That limits them to a few tens of thousands of messages a
+//! second.
 
 mod client;
 mod tally;
@@ -35,46 +35,46 @@ use self::{
 };
 use crate::{Broker, Cluster};
 
-/// What a broker is asked to do.
+/// The workload of a benchmark.
 #[derive(Clone, Debug)]
 pub struct Load {
     pub publishers: u32,
     pub consumers: u32,
     pub queues: u32,
-    /// Bytes of a body, at least [`BODY_BYTES_MIN`].
+    /// The body size in bytes, at least [`BODY_BYTES_MIN`].
     pub body: usize,
-    /// Messages a second, over all publishers; `None` is as many as they can.
+    /// The total publish rate in messages a second. `None` means as fast as possible.
     pub rate: Option<f64>,
-    /// Messages that a publisher sends ahead of their confirms.
+    /// The maximum number of unconfirmed messages for each publisher.
     pub in_flight: usize,
     pub prefetch: u16,
-    /// Messages in the queues before the measurement.
+    /// The number of messages to enqueue before the measurement.
     pub backlog: u64,
     pub kind: QueueKind,
     pub duration: Duration,
 }
 
-/// Figures of the first moments are those of connections and caches that have yet to warm up.
+/// The initial period that is not measured, while connections and caches warm up.
 const WARM_UP: Duration = Duration::from_secs(1);
 
-/// How often to look whether it is to stop.
+/// How often the stop flag is polled.
 const STOP_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The queues' names begin so.
+/// The prefix of the benchmark's queue names.
 const QUEUE: &str = "ferret-load";
 
-/// A broker under load.
+/// A broker to benchmark.
 pub struct Subject {
-    /// What it is called in the record.
+    /// The broker's name in the results.
     pub name: String,
     pub broker: Broker,
 }
 
-/// Starts the brokers that are to be started, with so many nodes and what they store in `folder`, and puts all of them
-/// under the same load in turns, `rounds` times. `done` hears of each turn.
+/// Benchmarks each broker in turn with the same load, for `rounds` rounds, and calls `done` after each turn. A broker
+/// that is not already running is started with `nodes` nodes and its data in `folder`.
 ///
 /// # Errors
-/// In words: what kept a cluster from running, what a broker refused, a connection's end, or that it was to `stop`.
+/// Returns a message if a cluster fails to start, a broker refuses a request, a connection closes, or `stop` is set.
 pub fn measure(
     subjects: &[Subject],
     load: &Load,
@@ -128,7 +128,7 @@ async fn in_turns(
     Ok(brokers.into_iter().map(|(broker, ..)| broker).collect())
 }
 
-/// One broker's turn, with queues of its own that are deleted in the end.
+/// Measures one broker once, on fresh queues that are deleted afterwards.
 async fn turn(
     platform: &RealPlatform,
     urls: &[String],
@@ -138,7 +138,7 @@ async fn turn(
     let queues: Vec<String> = (1..=load.queues).map(|number| format!("{QUEUE}-{number}")).collect();
     let mut desk = NativeLink::open(platform, &urls[0], &setup(load, String::new())).await?;
     for queue in &queues {
-        // What an earlier call may have left there.
+        // Delete any queue left by an earlier run.
         ask(&mut desk, Request::DeleteQueue { queue: queue.clone(), if_empty: false, if_unused: false }).await?;
         ask(&mut desk, Request::DeclareQueue(setup(load, queue.clone()))).await?;
     }
@@ -150,7 +150,7 @@ async fn turn(
     measured
 }
 
-/// Clients are spread over the nodes.
+/// Fills the backlog, then runs and measures the publishers and consumers. Clients are assigned to nodes round-robin.
 async fn serve(
     platform: &RealPlatform,
     urls: &[String],

@@ -1,4 +1,4 @@
-//! What the clients of a load count together.
+//! Throughput and latency statistics, shared by all clients of a benchmark.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -11,14 +11,14 @@ use tokio::sync::Barrier;
 
 use crate::now;
 
-/// An hour: what takes longer counts as that.
+/// The histogram's upper bound, one hour. Longer latencies are clamped to it.
 const LATENCY_MAX_NS: u64 = 3_600_000_000_000;
 
-/// Counts from the moment at which all clients are ready.
+/// The statistics of one measurement. Its clock starts when all clients are ready.
 pub(super) struct Tally {
     ready: Barrier,
     began: OnceCell<Instant>,
-    /// Figures count from here on.
+    /// Events before this time are not counted.
     warm_up: Duration,
     confirms: RefCell<Series>,
     deliveries: RefCell<Series>,
@@ -26,9 +26,9 @@ pub(super) struct Tally {
     refused: Cell<u64>,
 }
 
-/// Events in time.
+/// The rate, latency and longest gap of one kind of event.
 struct Series {
-    /// By second, from the end of the warm-up on.
+    /// The number of events in each second after the warm-up.
     seconds: Vec<u64>,
     latency: Histogram<u64>,
     last: Duration,
@@ -65,7 +65,8 @@ impl Series {
         })
     }
 
-    /// Messages in each whole second, and the longest time without any until the end.
+    /// Returns the event count of each whole second, and the longest gap in nanoseconds. The gap after the last event
+    /// counts too.
     fn finish(&mut self, duration: Duration) -> (Vec<u64>, u64) {
         self.seconds.resize(duration.as_secs() as usize, 0);
         (self.seconds.clone(), nanos(self.gap.max(duration.saturating_sub(self.last))))
@@ -73,7 +74,7 @@ impl Series {
 }
 
 impl Tally {
-    /// For so many clients.
+    /// Creates statistics whose clock starts when `clients` clients are ready.
     pub(super) fn new(clients: usize, warm_up: Duration) -> Self {
         Self {
             ready: Barrier::new(clients),
@@ -92,12 +93,12 @@ impl Tally {
         self.began.get_or_init(now);
     }
 
-    /// Time since then.
+    /// Returns the time since all clients became ready.
     pub(super) fn elapsed(&self) -> Duration {
         self.began.get().map_or(Duration::ZERO, |began| now().duration_since(*began))
     }
 
-    /// Something happened `at` this time, which counts from `due` on if that is known.
+    /// Records an event at time `at`, unless it is in the warm-up. Its latency counts from `due`, if given.
     fn count(&self, series: &RefCell<Series>, at: Duration, due: Option<Duration>) {
         if let Some(measured) = at.checked_sub(self.warm_up) {
             series.borrow_mut().count(measured, due.map(|due| at.saturating_sub(due)));
@@ -108,7 +109,8 @@ impl Tally {
         self.count(&self.confirms, at, Some(due));
     }
 
-    /// The load ends `at` a time when the broker still owes a confirm: it takes at least that long.
+    /// Records a publish that is still unconfirmed when the load ends at `at`. Its wait so far is a lower bound on its
+    /// latency.
     pub(super) fn owed(&self, at: Duration, due: Duration) {
         self.confirms.borrow_mut().latency.saturating_record(nanos(at.saturating_sub(due)));
     }
@@ -125,7 +127,7 @@ impl Tally {
         self.blocked.set(self.blocked.get().max(time));
     }
 
-    /// The figures of the measured time, which was `duration` long.
+    /// Writes the results into `turn`. `duration` is the length of the measurement.
     pub(super) fn fill(&self, turn: &mut LoadTurn, duration: Duration) {
         turn.duration_ns = nanos(duration);
         (turn.confirmed, turn.confirm_gap_ns) = self.confirms.borrow_mut().finish(duration);
@@ -150,7 +152,8 @@ mod tests {
     #[test]
     fn a_broker_that_stands_still_is_charged_for_all_that_was_due() {
         let tally = Tally::new(1, SECOND);
-        // Ten messages a second are due. Those of the second that follows the warm-up are answered in its last moment.
+        // Ten messages are scheduled in the first second after the warm-up. All are confirmed at the end of that
+        // second.
         let due = |number: u32| SECOND + SECOND * number / 10;
         (0..10).for_each(|number| tally.confirmed(SECOND * 2, due(number)));
         tally.confirmed(SECOND / 2, SECOND / 4);

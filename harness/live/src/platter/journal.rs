@@ -52,7 +52,7 @@ pub(super) struct Extent<'a> {
 #[derive(Clone, Copy)]
 pub(super) struct Backup {
     pub(super) inode: u64,
-    /// Its name in the directory of backups.
+    /// The file name in the backup directory.
     pub(super) number: u64,
 }
 

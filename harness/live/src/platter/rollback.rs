@@ -1,4 +1,4 @@
-//! Undoes the changes that a power loss takes. The parent module describes the model.
+//! Undoes the file changes that do not survive a power loss. The parent module describes the model.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,7 @@
-//! Erlang's port mapper, one for each node: it tells that node where it reaches the others, which is through the wires.
+//! A minimal Erlang port mapper (EPMD). Each node has a separate instance that resolves its peers to proxy ports.
 //!
-//! The usual one is a daemon for the whole machine. It knows one port for each name, and outlives whoever started it.
+//! The standard `epmd` is unsuitable: it serves the whole machine, has only one port for each name, and outlives the
+//! process that started it.
 
 use std::{cell::Cell, collections::BTreeMap, io, rc::Rc};
 
@@ -11,18 +12,18 @@ use tokio::{
 
 use crate::real::spawn;
 
-/// A node makes itself known, for as long as the connection lasts.
+/// `ALIVE2_REQ`: registers a node until the connection closes.
 const ALIVE: u8 = 120;
 const ALIVE_REPLY: u8 = 118;
-/// Where is the node of this name?
+/// `PORT_PLEASE2_REQ`: looks up a node's port by name.
 const PORT_PLEASE: u8 = 122;
 const PORT_REPLY: u8 = 119;
-/// Who is here?
+/// `NAMES_REQ`: lists the registered nodes.
 const NAMES: u8 = 110;
-/// A usual node, over TCP, which speaks the protocol's versions 5 and 6.
+/// Describes a normal Erlang node that uses TCP and versions 5 and 6 of the distribution protocol.
 const KIND: [u8; 6] = [77, 0, 0, 6, 0, 5];
 
-/// Opens a port mapper that knows `ports`, by the names in front of the `@`.
+/// Starts a port mapper and returns its port. The keys of `ports` are node names without the `@host` part.
 pub async fn open(ports: BTreeMap<String, u16>) -> io::Result<u16> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
@@ -31,7 +32,7 @@ pub async fn open(ports: BTreeMap<String, u16>) -> io::Result<u16> {
         while let Ok((mut stream, _)) = listener.accept().await {
             let (ports, starts) = (Rc::clone(&ports), Rc::clone(&starts));
             spawn(async move {
-                // Whoever hangs up needs no answer.
+                // An error means that the node has disconnected and needs no reply.
                 let _ = answer(&mut stream, port, &ports, &starts).await;
             });
         }
@@ -49,14 +50,14 @@ async fn answer(
     stream.read_exact(&mut request).await?;
     match request.split_first() {
         Some((&ALIVE, _)) => {
-            // Tells the processes of a restarted node from those before.
+            // The creation number distinguishes a restarted node from its earlier incarnations.
             starts.set(starts.get() + 1);
             stream.write_all(&[&[ALIVE_REPLY, 0], &starts.get().to_be_bytes()[..]].concat()).await?;
-            // Until the node goes.
+            // Keep the registration open until the node disconnects.
             stream.read_u8().await.map(drop)
         }
         Some((&PORT_PLEASE, name)) => stream.write_all(&whereabouts(name, ports)).await,
-        // Nobody: a node that looks for its own name must not find it.
+        // Reply with an empty list, so that a starting node does not find its name already in use.
         Some((&NAMES, _)) => stream.write_all(&u32::from(own_port).to_be_bytes()).await,
         _ => Ok(()),
     }
@@ -70,7 +71,7 @@ fn whereabouts(name: &[u8], ports: &BTreeMap<String, u16>) -> Vec<u8> {
     reply.extend(KIND);
     reply.extend((name.len() as u16).to_be_bytes());
     reply.extend(name);
-    // No more about it.
+    // The length of the `Extra` field, which is empty.
     reply.extend([0, 0]);
     reply
 }

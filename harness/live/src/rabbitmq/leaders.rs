@@ -119,7 +119,7 @@ impl Tracker {
         stale.is_empty()
     }
 
-    /// With no `leader`, the view keeps the one that it has.
+    /// Updates the queue's leader and voters in the view. If `leader` is `None`, the known leader is kept.
     fn update(&mut self, vhost: &str, queue: &str, leader: Option<NodeId>, voters: Vec<NodeId>) {
         if self.names.selects(vhost, queue) {
             let members = Members { voters, learners: Vec::new() };

@@ -1,6 +1,7 @@
-//! RabbitMQ's nodes, as installed on this machine: a cluster with ports, folders and settings of its own.
+//! Starts a cluster from the local RabbitMQ installation, with separate ports, directories and configuration.
 //!
-//! Nodes find each other through port mappers of ours (`epmd`), and so through the wires, which can be cut.
+//! Nodes look each other up through Ferret's port mappers (`epmd`). Their traffic therefore passes through the proxy,
+//! which can partition them.
 
 mod epmd;
 mod features;
@@ -31,19 +32,19 @@ use super::{
     readiness::OVERVIEW,
 };
 
-/// Longer than any run: a year.
+/// A timeout of one year, which no run reaches.
 const NO_TIMEOUT_MS: u128 = 365 * 86_400_000;
 
 /// The ports of a node.
 struct Ports {
     clients: String,
-    /// Where other nodes reach it.
+    /// The Erlang distribution address, for connections from other nodes.
     nodes: String,
     api: String,
 }
 
-/// Starts the scenario's nodes with the program `server`, and goes on asking them who leads what. Also gives the
-/// broker's version.
+/// Starts the scenario's nodes with the script `server`, and tracks queue leaders in the background. Returns the
+/// cluster and the broker's version.
 pub(super) async fn start(
     server: &Path,
     scenario: &Scenario,
@@ -53,11 +54,11 @@ pub(super) async fn start(
     let nodes: Vec<NodeId> = scenario.cluster.node_ids().collect();
     let folder = absolute(folder).map_err(LiveError::io("find the folder"))?;
     let mut free = free_ports(3 * nodes.len()).await?.into_iter();
-    let mut port = || free.next().expect("three for each node");
+    let mut port = || free.next().expect("three ports were reserved for each node");
     let ports: BTreeMap<NodeId, Ports> =
         nodes.iter().map(|node| (*node, Ports { clients: port(), nodes: port(), api: port() })).collect();
     let mut cluster = Cluster::new(&folder, wires.clone());
-    let secret = secret().map_err(LiveError::io("draw a secret"))?;
+    let secret = secret().map_err(LiveError::io("generate an Erlang cookie"))?;
     for (&node, own) in &ports {
         let mut known = BTreeMap::new();
         for (&peer, Ports { nodes: address, .. }) in &ports {
@@ -81,7 +82,7 @@ pub(super) async fn start(
         cluster.node_apis.insert(node, HttpApi::as_guest(own.api.clone()));
     }
     cluster.set_variable("PATH", &search_path(server));
-    // The first one begins the cluster, and the others join it.
+    // The first node creates the cluster, and the others join it.
     for nodes in [&nodes[..1], &nodes[1..]] {
         for node in nodes {
             cluster.start_node(*node)?;
@@ -109,17 +110,17 @@ fn number(address: &str) -> u16 {
     address.rsplit_once(':').and_then(|(_, port)| port.parse().ok()).expect("an address has a port")
 }
 
-/// What the nodes of this run know each other by, and nobody else.
+/// Generates a random Erlang cookie, with which the nodes of this run authenticate each other.
 fn secret() -> io::Result<String> {
     let mut bytes = [0; 16];
     fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
     Ok(bytes.iter().map(|byte| format!("{byte:02X}")).collect())
 }
 
-/// The user's lines for `rabbitmq.conf`, and what the scenario says otherwise.
+/// Returns the scenario's `rabbitmq.conf` lines. Adds a non-default consumer timeout unless those lines set one.
 fn wanted(scenario: &Scenario) -> String {
     let (own, timeout) = (scenario.rabbitmq_conf.trim_end(), scenario.cluster.consumer_timeout);
-    // RabbitMQ takes no zero for it.
+    // RabbitMQ does not accept 0 for `consumer_timeout`.
     let millis = if timeout.is_zero() { NO_TIMEOUT_MS } else { timeout.as_millis() };
     match timeout == CONSUMER_TIMEOUT || own.contains("consumer_timeout") {
         true => own.to_owned(),
@@ -127,11 +128,11 @@ fn wanted(scenario: &Scenario) -> String {
     }
 }
 
-/// The node's `rabbitmq.conf`: the user's lines, and those without which the run could not be.
+/// Returns a node's `rabbitmq.conf`: the user's lines, followed by the settings that Ferret requires.
 fn settings(wanted: &str, first: NodeId, ports: &Ports, log: &Path) -> String {
     let mut lines: Vec<String> = vec![wanted.trim_end().to_owned()];
     if !wanted.contains("cluster_partition_handling") {
-        // What RabbitMQ's manual recommends for three nodes.
+        // RabbitMQ's manual recommends this mode for three nodes.
         lines.push("cluster_partition_handling = pause_minority".to_owned());
     }
     lines.extend([
@@ -155,7 +156,7 @@ fn write_settings(data: &Path, settings: &str, secret: &str) -> io::Result<()> {
     fs::create_dir_all(data)?;
     fs::write(data.join("rabbitmq.conf"), settings)?;
     fs::write(data.join("plugins"), "[rabbitmq_management].\n")?;
-    // Erlang reads it in the home folder, and only if it is nobody else's to read.
+    // Erlang reads the cookie from the home directory, and requires that only the owner can read it.
     let cookie =
         fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(data.join(".erlang.cookie"));
     cookie?.write_all(secret.as_bytes())
@@ -168,7 +169,7 @@ fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'st
         ("ERL_EPMD_ADDRESS", "127.0.0.1".to_owned()),
         ("ERL_EPMD_PORT", mapper.to_string()),
         ("ERL_CRASH_DUMP_SECONDS", "0".to_owned()),
-        // The Erlang program takes the place of the script, and ends with its standard input.
+        // Makes the start script `exec` the Erlang VM, which then exits when its standard input closes.
         ("RABBITMQ_ALLOW_INPUT", "1".to_owned()),
         ("RABBITMQ_NODENAME", name(node)),
         ("RABBITMQ_DIST_PORT", number(&ports.nodes).to_string()),
@@ -176,7 +177,7 @@ fn variables(node: NodeId, ports: &Ports, mapper: u16, data: &Path) -> Vec<(&'st
         ("RABBITMQ_MNESIA_BASE", data.display().to_string()),
         ("RABBITMQ_LOG_BASE", data.display().to_string()),
         ("RABBITMQ_CONFIG_FILE", file("rabbitmq.conf")),
-        // Settings of the machine's own broker are not for these.
+        // Ignore the configuration files of a system-wide RabbitMQ.
         ("RABBITMQ_CONFIG_FILES", file("none/*.conf")),
         ("RABBITMQ_ADVANCED_CONFIG_FILE", file("advanced.config")),
         ("RABBITMQ_CONF_ENV_FILE", file("rabbitmq-env.conf")),

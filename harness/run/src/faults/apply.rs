@@ -1,4 +1,4 @@
-//! What each action does to the simulated world, and what it holds from then on.
+//! Applies each fault action to the simulated world.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ use super::{
 };
 
 impl Nemesis {
-    /// Does what the step says; gives what it holds from now on.
+    /// Applies `action` and returns the resources that stay impaired until the fault ends.
     pub(super) fn apply(&mut self, fault: u32, action: &Action<Named>) -> Vec<Thing> {
         match action {
             Action::Partition(Partition::Isolate(inside)) => {
@@ -76,7 +76,7 @@ impl Nemesis {
                 let links = self.links_of(&node.nodes);
                 self.hold(fault, links, &Grip::Cut)
             }
-            // Its first beat follows at once.
+            // These actions are recurring: `run_recurring` performs them, starting at once.
             Action::Flap { .. } | Action::RollingRestart { .. } => Vec::new(),
             Action::Client { trouble: ClientTrouble::Churn { .. }, .. } => Vec::new(),
             Action::Wipe { node } => self.wipe(fault, &node.nodes),
@@ -94,7 +94,7 @@ impl Nemesis {
                 let flows = self.machines_of(client).map(Thing::Flow).collect();
                 self.hold(fault, flows, &Grip::IgnoreFlow)
             }
-            // The answer is awaited from beat to beat.
+            // `start_recurring` sends the admin request, and `run_recurring` polls for the reply.
             Action::Operate { .. } => Vec::new(),
         }
     }
@@ -115,13 +115,13 @@ impl Nemesis {
         self.hold(fault, disks, grip)
     }
 
-    /// The links from each of `from` to each other node of `to`.
+    /// Returns the links from each node in `from` to each other node in `to`.
     fn links(&self, from: &[NodeId], to: &[NodeId]) -> Vec<Thing> {
         let pairs = from.iter().flat_map(|from| to.iter().filter(move |to| *to != from).map(move |to| (from, to)));
         pairs.map(|(from, to)| Thing::Link { from: self.nodes[from], to: self.nodes[to] }).collect()
     }
 
-    /// All links between different parts, both ways, each once.
+    /// Returns all links between nodes of different `parts`, in both directions and without duplicates.
     pub(super) fn links_between(&self, parts: &[Vec<NodeId>]) -> Vec<Thing> {
         let mut links = BTreeSet::new();
         for (position, part) in parts.iter().enumerate() {
@@ -133,7 +133,9 @@ impl Nemesis {
         links.into_iter().collect()
     }
 
-    /// A step holds down only what it took down: a node that was down already is started by whoever did that.
+    /// Kills or powers off `nodes`, and returns the nodes that this fault now keeps down.
+    ///
+    /// A node that the call did not affect is not returned: the fault that took it down restarts it.
     pub(super) fn take_down(&mut self, fault: u32, nodes: &[NodeId], how: NodeDown) -> Vec<Thing> {
         let mut things = Vec::new();
         for node in nodes {
@@ -151,7 +153,7 @@ impl Nemesis {
             if !was_running {
                 effect.notes.push(format!("{node} was down already"));
             }
-            // The machine of a killed process can still lose its power, and with it the page cache.
+            // A machine whose process is already dead can still lose power, which drops its page cache.
             if was_running || after.power_losses > before.power_losses {
                 self.recorder.record(EventKind::NodeDown { node: *node, how });
                 self.holds.take(fault, Thing::Node(*node), Grip::Down);
@@ -165,7 +167,7 @@ impl Nemesis {
         things
     }
 
-    /// Takes nodes down and empties their disks.
+    /// Powers off `nodes` and erases their disks.
     fn wipe(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<Thing> {
         let things = self.take_down(fault, nodes, NodeDown::PowerLost);
         let mut wiped = 0;
@@ -181,16 +183,16 @@ impl Nemesis {
         let effect = self.holds.effect(fault);
         effect.disks_wiped += wiped as u64;
         if wiped >= majority {
-            effect.notes.push("a majority was wiped: what it held may be gone for good, by design".into());
+            effect.notes.push("a majority was wiped: its data may be permanently lost, by design".into());
         } else if wiped > 0 {
-            let note = "a wiped voter does not count until it is whole: with one more failure before that, its groups \
-                        stand still";
+            let note = "a wiped voter cannot vote until it has caught up: one more failure before then makes its groups unavailable";
             effect.notes.push(note.into());
         }
         things
     }
 
-    /// Ends the processes of a group of clients; those that do not run are somebody else's.
+    /// Kills the running processes of a client group. Clients that are already down are skipped, so this fault does not
+    /// restart them.
     fn crash(&mut self, fault: u32, client: &str) -> Vec<Thing> {
         let group = self.clients.get(client).cloned().unwrap_or_default();
         let running: Vec<MachineId> = group.into_iter().filter(|machine| self.world.is_running(*machine)).collect();
@@ -230,7 +232,7 @@ impl Nemesis {
         self.hold(fault, machines.into_iter().map(thing).collect(), &grip)
     }
 
-    /// All links of these nodes, both ways, also those to clients.
+    /// Returns all links to and from `nodes`, including client links.
     fn links_of(&self, nodes: &[NodeId]) -> Vec<Thing> {
         let all: Vec<MachineId> =
             self.nodes.values().copied().chain(self.clients.values().flatten().copied()).collect();
@@ -244,7 +246,7 @@ impl Nemesis {
         links.into_iter().collect()
     }
 
-    /// The links between nodes that are too far from each other, on a ring on which each hears a majority.
+    /// Returns the links to cut for a ring partition, in which each node reaches only the majority nearest to it.
     fn links_across_the_ring(&self) -> Vec<Thing> {
         let links = wording::across_the_ring(&self.present());
         links.into_iter().map(|(from, to)| Thing::Link { from: self.nodes[&from], to: self.nodes[&to] }).collect()

@@ -1,14 +1,14 @@
-//! Every fault that a timeline can hold, and every way in which a step can begin, with one example each.
+//! The catalogue of fault kinds and step triggers, with one example each.
 
-/// One kind of fault, as `ferret faults` lists it.
+/// One entry in the output of `ferret faults`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// Network, process, disk, clock, client, cluster, or timeline for what ends other faults.
+    /// The category: network, process, disk, clock, client, cluster, or timeline (actions that end other faults).
     pub part: &'static str,
     /// The action's key in a scenario.
     pub kind: &'static str,
     pub what: &'static str,
-    /// A step of a scenario with four nodes and a spare, a queue `orders`, publishers `pub` and consumers `con`.
+    /// An example step. It assumes four nodes and a spare, a queue `orders`, publishers `pub` and consumers `con`.
     pub example: &'static str,
 }
 
@@ -16,78 +16,78 @@ const fn listed(part: &'static str, kind: &'static str, what: &'static str, exam
     Listed { part, kind, what, example }
 }
 
-/// In the order in which they are shown.
+/// All fault kinds, in display order.
 pub const CATALOGUE: &[Listed] = &[
     listed(
         "network",
         "partition",
-        "nodes are cut from all others; clients still reach every node",
+        "nodes are isolated from all other nodes; clients still reach every node",
         r#"{ at = "5s", partition = { isolate = "leader:orders" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "partition",
-        "nodes of different lists do not hear each other",
+        "nodes in different lists cannot reach each other",
         r#"{ at = "5s", partition = { halves = [["n1"], ["n2", "n3"]] }, for = "6s" }"#,
     ),
     listed(
         "network",
         "partition",
-        "two halves do not hear each other; the bridge hears both",
+        "two halves cannot reach each other; the bridge node reaches both",
         r#"{ at = "5s", partition = { bridge = "one-follower:orders" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "partition",
-        "every node hears a majority, and no two the same",
+        "every node reaches a different majority",
         r#"{ at = "5s", partition = { ring = "all" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "one-way",
-        "one direction is cut, the way back works",
+        "packets are dropped in one direction only",
         r#"{ at = "5s", one-way = { from = "leader:orders", to = "all" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "flap",
-        "nodes are cut off and joined again, over and over",
+        "nodes are repeatedly isolated and reconnected",
         r#"{ at = "5s", flap = { isolate = "any", period = "600ms" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "black-hole",
-        "all packets of a node vanish, also those of clients",
+        "all packets to and from a node are dropped, including client traffic",
         r#"{ at = "5s", black-hole = { node = "leader:orders" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "latency",
-        "packets take longer, each by a draw from the range",
+        "each packet is delayed by a random time from the range",
         r#"{ at = "5s", latency = { from = "leader:orders", to = "all", add = "50ms..150ms" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "loss",
-        "a share of the packets is lost",
+        "a fraction of the packets is lost",
         r#"{ at = "5s", loss = { from = "all", to = "all", share = 0.1 }, for = "6s" }"#,
     ),
     listed(
         "network",
         "duplicate",
-        "a share of the packets arrives twice",
+        "a fraction of the packets arrives twice",
         r#"{ at = "5s", duplicate = { from = "all", to = "all", share = 0.2 }, for = "6s" }"#,
     ),
     listed(
         "network",
         "reorder",
-        "a share of the packets is overtaken by later ones",
+        "a fraction of the packets is overtaken by later ones",
         r#"{ at = "5s", reorder = { from = "all", to = "all", share = 0.2, delay = "10ms..50ms" }, for = "6s" }"#,
     ),
     listed(
         "network",
         "bandwidth",
-        "so many bytes per second get through; a bounded queue waits, the rest is dropped",
+        "throughput is limited to `rate` bytes per second; packets that overflow `queue` are dropped",
         r#"{ at = "5s", bandwidth = { from = "leader:orders", to = "all", rate = "50KiB", queue = "64KiB" }, for = "6s" }"#,
     ),
     listed(
@@ -99,19 +99,19 @@ pub const CATALOGUE: &[Listed] = &[
     listed(
         "process",
         "kill",
-        "the process ends at once; its machine, and what it had not synced, live on",
+        "the process is killed; unsynced writes survive in the page cache",
         r#"{ at = "5s", kill = { node = "leader:orders" }, for = "3s" }"#,
     ),
     listed(
         "process",
         "power-loss",
-        "the machine goes dark; what was not synced is lost or torn, sector by sector",
+        "the machine loses power; unsynced writes are lost or torn, sector by sector",
         r#"{ at = "5s", power-loss = { node = "all" }, for = "3s" }"#,
     ),
     listed(
         "process",
         "wipe",
-        "the machine goes dark and comes back with an empty disk",
+        "the machine loses power and restarts with an empty disk",
         r#"{ at = "5s", wipe = { node = "one-follower:orders" }, for = "3s", may-miss = true }"#,
     ),
     listed("process", "restart", "a node that is down is started", r#"{ at = "8s", restart = { node = "all" } }"#),
@@ -124,43 +124,43 @@ pub const CATALOGUE: &[Listed] = &[
     listed(
         "process",
         "pause",
-        "the process is held, as by SIGSTOP; its timers fire late",
+        "the process is suspended, as by SIGSTOP; its timers fire late",
         r#"{ at = "5s", pause = { node = "leader:orders" }, for = "4s" }"#,
     ),
     listed(
         "process",
         "slow-cpu",
-        "each step of a task occupies the processor for so long",
+        "each poll of a task takes `poll` of CPU time",
         r#"{ at = "5s", slow-cpu = { node = "leader:orders", poll = "2ms" }, for = "6s" }"#,
     ),
     listed(
         "disk",
         "disk-slow",
-        "syncs take longer",
+        "each fsync takes longer",
         r#"{ at = "5s", disk-slow = { node = "followers:orders", sync = "50ms..200ms" }, for = "6s" }"#,
     ),
     listed(
         "disk",
         "disk-stall",
-        "syncs, or all operations, hang",
+        "fsyncs, or all disk operations, hang",
         r#"{ at = "5s", disk-stall = { node = "majority", what = "sync" }, for = "4s" }"#,
     ),
     listed(
         "disk",
         "disk-error",
-        "syncs fail and drop their pages, reads fail, or there is no space",
+        "fsyncs fail and drop their dirty pages, reads fail, or the disk is full",
         r#"{ at = "5s", disk-error = { node = "any", what = "sync" }, for = "2s" }"#,
     ),
     listed(
         "disk",
         "bit-rot",
-        "bits of synced data flip for good",
+        "bits of synced data are permanently flipped",
         r#"{ at = "5s", bit-rot = { node = "one-follower:orders", bits = 3 } }"#,
     ),
     listed(
         "disk",
         "misdirect",
-        "a sector of a sync lands in the place of another one",
+        "an fsync writes a sector to the wrong location",
         r#"{ at = "5s", misdirect = { node = "one-follower:orders", writes = 1 }, for = "6s" }"#,
     ),
     listed(
@@ -184,7 +184,7 @@ pub const CATALOGUE: &[Listed] = &[
     listed(
         "clock",
         "clock-jump",
-        "the wall clock jumps; it is set right at the end. A queue goes by the clock of its leader",
+        "the wall clock jumps, and is corrected when the fault ends. A queue uses its leader's clock",
         r#"{ at = "5s", clock-jump = { node = "any", back = "5min" }, for = "6s", may-miss = true }"#,
     ),
     listed(
@@ -196,73 +196,73 @@ pub const CATALOGUE: &[Listed] = &[
     listed(
         "clock",
         "clock-freeze",
-        "both clocks stand still with the timers, or the wall clock alone",
+        "both clocks and all timers stop, or only the wall clock",
         r#"{ at = "5s", clock-freeze = { node = "leader:orders", what = "both" }, for = "4s" }"#,
     ),
     listed(
         "client",
         "slow-consumer",
-        "clients take long for each step: they read and settle late",
+        "clients run slowly, so they read and settle deliveries late",
         r#"{ at = "5s", slow-consumer = { client = "con", poll = "100ms" }, for = "6s" }"#,
     ),
     listed(
         "client",
         "client-crash",
-        "clients end without closing anything, and start again at the end",
+        "clients exit without closing their connections, and restart when the fault ends",
         r#"{ at = "5s", client-crash = { client = "con" }, for = "2s" }"#,
     ),
     listed(
         "client",
         "churn",
-        "all connections of a group of clients break, over and over",
+        "all connections of a client group are reset repeatedly",
         r#"{ at = "5s", churn = { client = "con", every = "500ms" }, for = "6s" }"#,
     ),
     listed(
         "client",
         "channel-close",
-        "publishers' channels end behind publishes without an answer; the connection stays, unless a message breaks off",
+        "publishers' channels close with publishes unconfirmed; the connection stays open unless a message is truncated",
         r#"{ at = "5s", channel-close = { client = "pub", every = "500ms", how = "error" }, for = "6s" }"#,
     ),
     listed(
         "client",
         "ignore-flow",
-        "publishers heed neither connection.blocked nor their own window of open publishes",
+        "publishers ignore connection.blocked and their own limit on unconfirmed publishes",
         r#"{ at = "5s", ignore-flow = { client = "pub" }, for = "6s", may-miss = true }"#,
     ),
     listed(
         "cluster",
         "transfer-leader",
-        "an operator lets another voter lead a queue",
+        "an operator transfers a queue's leadership to another voter",
         r#"{ at = "5s", transfer-leader = { queue = "orders", to = "one-follower:orders" } }"#,
     ),
     listed(
         "cluster",
         "grow",
-        "an operator gives a learner a vote in a queue",
+        "an operator promotes a learner of a queue to voter",
         r#"{ at = "5s", grow = { queue = "orders", node = "one-learner:orders" } }"#,
     ),
     listed(
         "cluster",
         "shrink",
-        "an operator takes a voter's vote in a queue away; a leader hands over first",
+        "an operator demotes a voter of a queue; a leader transfers leadership first",
         r#"{ at = "5s", shrink = { queue = "orders", node = "leader:orders" } }"#,
     ),
     listed(
         "cluster",
         "add-member",
-        "a spare is started, and an operator lets it join: a replica of every queue, a vote in the metadata",
+        "an operator starts a spare and adds it to the cluster, as a replica of every queue and a metadata voter",
         r#"{ at = "5s", add-member = { node = "spare" } }"#,
     ),
     listed(
         "cluster",
         "remove-member",
-        "an operator takes a node out for good; where there is a learner, it votes in its place",
+        "an operator removes a node permanently; a learner, if there is one, replaces it as voter",
         r#"{ at = "5s", remove-member = { node = "leader:orders" } }"#,
     ),
     listed("timeline", "heal", "every fault ends and every node is started", r#"{ at = "12s", heal = "all" }"#),
 ];
 
-/// Ways in which a step begins, as `ferret faults` lists them after the faults.
+/// The ways to schedule or trigger a step. `ferret faults` lists them after the faults.
 pub const BEGINNINGS: &[Listed] = &[
     listed(
         "when a step begins",
@@ -273,13 +273,13 @@ pub const BEGINNINGS: &[Listed] = &[
     listed(
         "when a step begins",
         "after",
-        "once so many messages were published, confirmed, delivered or acked",
+        "once the given number of messages were published, confirmed, delivered or acked",
         r#"{ after = { confirmed = 1000 }, power-loss = { node = "leader:orders" }, for = "2s" }"#,
     ),
     listed(
         "when a step begins",
         "when",
-        "once a queue's leader changed, and a delay after it",
+        "once a queue's leader changed, plus an optional delay",
         r#"{ when = "leader-changed:orders", delay = "0s..500ms", pause = { node = "leader:orders" }, for = "1s" }"#,
     ),
     listed(
@@ -297,31 +297,31 @@ pub const BEGINNINGS: &[Listed] = &[
     listed(
         "when a step begins",
         "when",
-        "once a replica cut a queue's log behind a snapshot",
+        "once a replica compacted a queue's log",
         r#"{ when = "compacted:orders", power-loss = { node = "all" }, for = "1s" }"#,
     ),
     listed(
         "when a step begins",
         "when",
-        "once a node, or any, went down: by a fault or by itself",
+        "once a given node, or any node, was taken down or exited",
         r#"{ when = "down:any", partition = { isolate = "leader:orders" }, for = "2s" }"#,
     ),
     listed(
         "when a step begins",
         "when",
-        "once a node, or any, was started again",
+        "once a given node, or any node, was restarted",
         r#"{ when = "restarted:n1", delay = "100ms", kill = { node = "n1" }, for = "1s" }"#,
     ),
     listed(
         "when a step begins",
         "when",
-        "once a client of a group made another connection",
+        "once a client of a group reconnected",
         r#"{ when = "reconnected:pub", reset = { client = "pub" } }"#,
     ),
     listed(
         "when a step begins",
         "every",
-        "again and again, so often or until a time; each time is a fault of its own",
+        "repeatedly, `count` times or until a given time; each repetition is a separate fault",
         r#"{ at = "2s", every = "3s..5s", count = 3, kill = { node = "leader:orders" }, for = "1s" }"#,
     ),
 ];

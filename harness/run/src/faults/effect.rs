@@ -1,10 +1,10 @@
-//! What a fault did, in numbers and in words.
+//! Counts and describes the measured effect of a fault.
 
 use std::time::Duration;
 
 use ferret_reports::grouped;
 
-/// Syncs that together took less than this longer are not slowed: timers tell milliseconds apart, and no less.
+/// The minimum total fsync delay that counts as an effect. Timers have a resolution of one millisecond.
 const SLOWNESS_MIN: Duration = Duration::from_millis(1);
 
 /// The effect of one fault so far.
@@ -16,22 +16,24 @@ pub struct Effect {
     pub streams_reset: u64,
     pub operations_held: u64,
     pub syncs_slowed: u64,
-    /// How much longer those syncs took, in all.
+    /// The total delay added to the slowed fsyncs.
     pub slowed_for: Duration,
     pub polls_held: u64,
     pub faults_ended: u64,
     pub nodes_started: u64,
     pub disks_wiped: u64,
-    /// What else it did, and in which words: verb and noun.
+    /// A counter whose meaning depends on the fault kind. `hit_label` has the verb and noun that describe it.
     pub felt: u64,
     pub felt_as: (&'static str, &'static str),
-    /// What was not as the step expected it, in words: "n2 was down already".
+    /// Remarks on unexpected conditions, such as "n2 was down already".
     pub notes: Vec<String>,
 }
 
 impl Effect {
-    /// Whether the world noticed. Losing unsynced bytes is not required of a power loss that ends a process; one that
-    /// meets a machine without a process must have lost some.
+    /// Returns whether the fault had a measurable effect.
+    ///
+    /// A power loss is effective if it kills a process. If no process was running, it is effective only if unsynced
+    /// bytes were lost.
     pub fn bit(&self) -> bool {
         let Self {
             packets_dropped,
@@ -66,7 +68,7 @@ impl Effect {
             .any(|count| *count > 0)
     }
 
-    /// The effect as one phrase; `nothing` if there was none and no note tells why.
+    /// Describes the effect in one phrase. Returns `fallback` if there is neither an effect nor a note.
     pub fn describe(&self, nothing: &str) -> String {
         let mut parts = Vec::new();
         let mut part = |verb: &str, count: u64, what: &str, plural: &str| {
@@ -95,45 +97,45 @@ impl Effect {
     }
 }
 
-/// What a fault of this kind is told to have done if it did nothing.
+/// Returns the text to report when a fault of this kind had no effect.
 pub fn nothing(kind: &str) -> &'static str {
     match kind {
-        "partition" | "one-way" => "nothing: no packet came that way",
-        "disk-stall" => "nothing: no disk operation came meanwhile",
-        "disk-slow" => "nothing: no sync took longer",
-        "pause" => "nothing: no task was to run meanwhile",
-        "kill" | "power-loss" | "wipe" => "nothing: no process was running there",
-        "restart" => "nothing: it was running already",
+        "partition" | "one-way" => "nothing: no packet was sent on the affected links",
+        "disk-stall" => "nothing: no disk operation ran during the fault",
+        "disk-slow" => "nothing: no fsync was delayed",
+        "pause" => "nothing: no task was runnable during the fault",
+        "kill" | "power-loss" | "wipe" => "nothing: the node was not running",
+        "restart" => "nothing: the node was already running",
         "reset" => "nothing: no connection was established",
-        "black-hole" | "flap" => "nothing: no packet came that way",
-        "latency" | "loss" | "duplicate" | "reorder" | "bandwidth" => "nothing: no packet fared any worse",
+        "black-hole" | "flap" => "nothing: no packet was sent on the affected links",
+        "latency" | "loss" | "duplicate" | "reorder" | "bandwidth" => "nothing: no packet was affected",
         "slow-cpu" | "slow-consumer" => "nothing: no task had to wait",
-        "disk-error" => "nothing: no such disk operation came meanwhile",
-        "bit-rot" => "nothing: no synced data was there",
-        "misdirect" => "nothing: no sync came meanwhile that could land elsewhere",
-        "lose-file" => "nothing: no such file was there",
+        "disk-error" => "nothing: no matching disk operation ran during the fault",
+        "bit-rot" => "nothing: the disk had no synced data",
+        "misdirect" => "nothing: no fsync during the fault could be misdirected",
+        "lose-file" => "nothing: no matching file existed",
         "back-up" => "nothing: the data folder was empty",
-        "restore" => "nothing: no `back-up` of this node came before",
-        "clock-jump" => "nothing: nobody read the wall clock meanwhile",
-        "clock-freeze" | "clock-drift" => "nothing: nobody read the clock meanwhile",
+        "restore" => "nothing: this node has no earlier `back-up`",
+        "clock-jump" => "nothing: the wall clock was not read during the fault",
+        "clock-freeze" | "clock-drift" => "nothing: the clock was not read during the fault",
         "transfer-leader" | "grow" | "shrink" | "add-member" | "remove-member" => "nothing: there was no such node",
         "client-crash" => "nothing: no such client was running",
         "churn" => "nothing: no connection was established",
-        "channel-close" => "nothing: no channel ended like this meanwhile",
-        "ignore-flow" => "nothing: no such client had to hold back",
-        "heal" => "nothing: no fault was under way and no node was down",
+        "channel-close" => "nothing: the fault closed no channel",
+        "ignore-flow" => "nothing: no client of the group was under backpressure",
+        "heal" => "nothing: no fault was active and no node was down",
         _ => "nothing",
     }
 }
 
-/// How the one count of such a fault is told: verb and noun.
+/// Returns the verb and noun that describe the counter of this fault kind, such as "delayed" and "packet".
 pub fn felt_as(kind: &str) -> (&'static str, &'static str) {
     match kind {
         "latency" => ("delayed", "packet"),
         "loss" => ("lost", "packet"),
-        "duplicate" => ("doubled", "packet"),
+        "duplicate" => ("duplicated", "packet"),
         "reorder" => ("held back", "packet"),
-        "bandwidth" => ("squeezed", "packet"),
+        "bandwidth" => ("throttled", "packet"),
         "slow-cpu" | "slow-consumer" => ("delayed", "poll"),
         "disk-error" => ("failed", "disk operation"),
         "disk-stall" => ("held", "disk operation"),
@@ -147,7 +149,7 @@ pub fn felt_as(kind: &str) -> (&'static str, &'static str) {
         "back-up" => ("copied", "file"),
         "restore" => ("restored", "file"),
         "misdirect" => ("misdirected", "sector"),
-        "clock-jump" | "clock-freeze" | "clock-drift" => ("falsified", "reading"),
+        "clock-jump" | "clock-freeze" | "clock-drift" => ("skewed", "clock reading"),
         _ => ("did", "thing"),
     }
 }

@@ -39,7 +39,7 @@ impl Nemesis {
         Vec::new()
     }
 
-    /// A node without a backup is left alone.
+    /// Powers off each node and restores its latest backup. Nodes without a backup are skipped.
     pub(super) fn restore(&mut self, fault: u32, nodes: &[NodeId]) -> Vec<Thing> {
         let nodes: Vec<NodeId> = nodes.iter().copied().filter(|node| self.backups.contains_key(node)).collect();
         let things = self.take_down(fault, &nodes, NodeDown::PowerLost);

@@ -1,8 +1,8 @@
-//! What faults hold in their grip, and to whose account goes what a grip does.
+//! Overlapping faults on one resource: which fault applies, and which is credited with the effect.
 //!
-//! Several faults may hold one thing: a link, a disk, a process, a node that is down. The thing is free again only when
-//! the last of them lets go. Until then the strongest grip is in force (the earliest among equals), and only the fault
-//! it belongs to is credited: a fault that another one covers all the while has done nothing.
+//! Several faults may impair the same link, disk, process or node. The resource recovers only when the last fault
+//! releases it. Until then, the impairment with the highest priority applies, and the earliest wins a tie. Only its
+//! fault is credited, so a fault that is masked for its whole duration has no effect.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,43 +20,43 @@ use warren_platform::NodeId;
 
 use super::effect::Effect;
 
-/// What a fault can hold.
+/// A part of the simulated world that a fault can impair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Thing {
-    /// One direction between two machines.
+    /// One direction of the link between two machines.
     Link {
         from: MachineId,
         to: MachineId,
     },
     Disk(MachineId),
-    /// The process of a node, which must run.
+    /// The running process of a node.
     Process(NodeId, MachineId),
-    /// A node that is down, and stays so.
+    /// A node that a fault keeps down.
     Node(NodeId),
-    /// One property of one direction between two machines.
+    /// One property, such as latency or loss, of one direction of a link.
     Weather {
         from: MachineId,
         to: MachineId,
         what: WeatherKind,
     },
-    /// The process of a client, which is down.
+    /// A client process that a fault keeps down.
     Client(MachineId),
     Processor(MachineId),
-    /// Where a disk's writes land.
+    /// The placement of a disk's writes, which a fault can misdirect.
     Platter(MachineId),
-    /// The rate of both clocks.
+    /// The rate of a machine's monotonic clock and wall clock.
     Clock(MachineId),
     WallClock(MachineId),
-    /// How a publisher's channel ends.
+    /// A publisher's channel, which a fault can close repeatedly.
     Channel(MachineId),
-    /// Whether a publisher holds back.
+    /// A publisher's response to backpressure.
     Flow(MachineId),
 }
 
-/// How to bid publishers, by their machines.
+/// The handles through which faults control publishers, by machine.
 pub type Conducts = BTreeMap<MachineId, Rc<Conduct>>;
 
-/// A property of a link that can be worse than usual.
+/// A property of a link that a fault can degrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WeatherKind {
     Latency,
@@ -78,11 +78,11 @@ impl WeatherKind {
     }
 }
 
-/// How a fault holds it.
+/// The change that a fault makes to a resource.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Grip {
     Cut,
-    /// Each sync takes a draw from this range longer.
+    /// Delays each fsync by a random duration from this range.
     SlowSync(Range<Duration>),
     StallSync,
     StallAll,
@@ -104,20 +104,20 @@ impl Grip {
         match self {
             Self::StallAll => 2,
             Self::StallSync => 1,
-            // An error comes before the wait.
+            // A failing disk operation returns its error before it can stall.
             Self::DiskError(_) => 3,
             _ => 0,
         }
     }
 }
 
-/// Everything that faults hold at present, and the effects of all of them.
+/// The current impairments of all resources, and the accumulated effect of each fault.
 pub struct Holds {
     world: World,
     conducts: Conducts,
     grips: BTreeMap<Thing, Vec<Hold>>,
     effects: Vec<Effect>,
-    /// Faults that others covered all the while on something they held.
+    /// Faults that another fault masked on some resource for their whole duration.
     covered: BTreeSet<u32>,
 }
 
@@ -125,24 +125,27 @@ struct Hold {
     fault: u32,
     grip: Grip,
     taken: Nanos,
-    /// When this grip came in force first; `None`: it never was.
+    /// When this impairment first applied. `None` if it has always been masked.
     first: Option<Nanos>,
-    /// When it came in force the last time.
+    /// When this impairment most recently began to apply.
     latest: Nanos,
-    /// The world's counters when it came in force or was last credited.
+    /// The resource's counters when this impairment began to apply or was last credited.
     since: Option<Counters>,
-    /// Operations that it holds on for the grip before it; its own doing once time has passed.
+    /// The number of stalled disk operations taken over from the previous impairment. They are credited to this fault
+    /// once time has advanced.
     inherited: u64,
 }
 
 impl Hold {
-    /// Whether another was in force until this one ends, at `now`: of two that end together, one is released first.
+    /// Returns whether this impairment, which ends at `now`, was masked for its whole duration.
+    ///
+    /// First applying at `now` counts as masked, because two faults that end together are released one after the other.
     fn was_covered(&self, now: Nanos) -> bool {
         self.first.is_none_or(|first| self.taken < first && first == now)
     }
 }
 
-/// The world's counters of one thing; those that do not concern it stay 0.
+/// A snapshot of the simulation's counters for one resource. Counters that do not apply to the resource are 0.
 #[derive(Clone, Copy, Default)]
 struct Counters {
     packets_dropped: u64,
@@ -152,7 +155,7 @@ struct Counters {
     syncs_slowed: u64,
     slowed_for: Duration,
     polls_held: u64,
-    /// What the fault did, where there is one count for it.
+    /// The effect count of a resource that has only one counter.
     felt: u64,
     syncs_failed: u64,
     reads_failed: u64,
@@ -160,7 +163,7 @@ struct Counters {
 }
 
 impl Holds {
-    /// For so many faults.
+    /// Creates an empty table with one effect record for each of `faults` faults.
     pub fn new(world: World, conducts: Conducts, faults: usize) -> Self {
         let effects = vec![Effect::default(); faults];
         Self { world, conducts, grips: BTreeMap::new(), effects, covered: BTreeSet::new() }
@@ -170,7 +173,7 @@ impl Holds {
         &mut self.effects[fault as usize]
     }
 
-    /// Lets `fault` hold `thing` with `grip`.
+    /// Adds `impairment` to `resource` on behalf of `fault`.
     pub fn take(&mut self, fault: u32, thing: Thing, grip: Grip) {
         self.credit(thing);
         let holds = self.grips.entry(thing).or_default();
@@ -180,7 +183,7 @@ impl Holds {
         self.enforce(thing, before, Counters::default());
     }
 
-    /// Lets `fault` let go of `thing`. Whether nobody holds it any more.
+    /// Removes the impairment that `fault` has on `resource`. Returns true if the resource has no impairments left.
     pub fn release(&mut self, fault: u32, thing: Thing) -> bool {
         self.credit(thing);
         let Some(holds) = self.grips.get_mut(&thing) else { return true };
@@ -190,18 +193,19 @@ impl Holds {
         {
             self.covered.insert(fault);
         }
-        // What the grip in force held when it opened, the next one holds on.
+        // If the released impairment was stalling disk operations, the next impairment inherits them.
         let inherited = if before == Some(fault) { self.counters(thing) } else { Counters::default() };
         self.enforce(thing, before, inherited);
         !self.grips.contains_key(&thing)
     }
 
-    /// Whether another fault was in force all the while on something that `fault` held.
+    /// Returns whether another fault masked `fault` on some resource for its whole duration.
     pub fn was_covered(&self, fault: u32) -> bool {
         self.covered.contains(&fault)
     }
 
-    /// Credits the grip in force with what it has done until now.
+    /// Adds the change in the resource's counters since the last call to the effect of the fault that currently
+    /// applies.
     pub fn credit(&mut self, thing: Thing) {
         let now = self.counters(thing);
         let Some(holds) = self.grips.get_mut(&thing) else { return };
@@ -234,18 +238,19 @@ impl Holds {
         }
     }
 
-    /// What holds `thing` at present.
+    /// Returns the impairment that currently applies to `resource`.
     pub fn in_force(&self, thing: Thing) -> Option<&Grip> {
         let holds = self.grips.get(&thing)?;
         strongest(holds).map(|position| &holds[position].grip)
     }
 
-    /// Who holds `thing`.
+    /// Returns all faults that impair `resource`, including masked faults.
     pub fn holders(&self, thing: Thing) -> Vec<u32> {
         self.grips.get(&thing).map(|holds| holds.iter().map(|hold| hold.fault).collect()).unwrap_or_default()
     }
 
-    /// Makes the world obey the grip in force; the one of the fault `before` was.
+    /// Applies the highest-priority impairment of `resource`, or restores the resource if there is none. `before` is
+    /// the fault that applied until now.
     fn enforce(&mut self, thing: Thing, before: Option<u32>, inherited: Counters) {
         let now = self.counters(thing);
         let Some(holds) = self.grips.get_mut(&thing) else { return };
@@ -272,7 +277,7 @@ impl Holds {
     fn apply(&self, thing: Thing, grip: &Grip, first: bool) {
         let world = &self.world;
         match thing {
-            // A cut drops what is under way, once.
+            // Cutting a link drops the packets in flight, so only the first fault cuts it.
             Thing::Link { from, to } if first => world.cut(from, to),
             Thing::Disk(machine) => set_disk(
                 world,
@@ -296,7 +301,7 @@ impl Holds {
             | Thing::WallClock(_)
             | Thing::Channel(_)
             | Thing::Flow(_) => {
-                // Whatever another grip did is undone first, so that the two do not add up.
+                // Undo the previous impairment first, so that the two do not add up.
                 self.free(thing);
                 self.trouble(thing, grip);
             }
@@ -328,7 +333,7 @@ impl Holds {
                 self.conducts[&machine].end_channels(Some((*how, *every)));
             }
             (Thing::Flow(machine), Grip::IgnoreFlow) => self.conducts[&machine].ignore_flow(true),
-            _ => unreachable!("{grip:?} is no grip on {thing:?}"),
+            _ => unreachable!("{grip:?} does not apply to {thing:?}"),
         }
     }
 
@@ -338,7 +343,7 @@ impl Holds {
             Thing::Link { from, to } => self.world.uncut(from, to),
             Thing::Disk(machine) => set_disk(&self.world, machine, DiskFault::None),
             Thing::Process(_, machine) => self.world.resume(machine),
-            // Starting a node is the nemesis's to do and to record.
+            // The nemesis restarts the node and records the event.
             Thing::Node(_) => {}
             Thing::Weather { from, to, what } => match what {
                 WeatherKind::Latency => self.world.set_extra_latency(from, to, Duration::ZERO..Duration::ZERO),
@@ -395,7 +400,7 @@ impl Holds {
 }
 
 impl Holds {
-    /// The one count of a thing that has one.
+    /// Returns the effect count of a resource that has only one counter, or 0 for other resources.
     fn felt(&self, thing: Thing) -> u64 {
         match thing {
             Thing::Weather { from, to, what } => {
@@ -429,7 +434,7 @@ fn set_disk(world: &World, machine: MachineId, fault: DiskFault) {
     }
 }
 
-/// The grip in force.
+/// Returns the index of the impairment with the highest priority. The earliest wins a tie.
 fn strongest(holds: &[Hold]) -> Option<usize> {
     let strength = holds.iter().map(|hold| hold.grip.strength()).max()?;
     holds.iter().position(|hold| hold.grip.strength() == strength)

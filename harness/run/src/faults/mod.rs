@@ -1,8 +1,8 @@
-//! What can go wrong, where, when, and what it did.
+//! Fault injection: the kinds of faults, their targets and timing, and their measured effects.
 //!
-//! The nemesis walks the drawn timeline between the ticks of the simulation. Each step is applied to the simulated
-//! world, undone when it ends, and leaves a record of its effect in the world's own counters: a fault that dropped no
-//! packet, held no sync and hit no connection did nothing, and says so.
+//! The nemesis executes the timeline between simulation ticks. It applies each step to the simulated world and undoes
+//! it when the step ends. Effects are measured with the simulation's counters. A fault that changed no counter, such as
+//! a partition that dropped no packet, is reported as having no effect.
 
 mod apply;
 mod catalogue;

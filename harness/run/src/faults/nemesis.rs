@@ -1,4 +1,4 @@
-//! The hand that breaks things: begins, ends and records the faults of a timeline.
+//! The nemesis: starts, ends and records the faults of a simulated run.
 
 use std::{
     cell::RefCell,
@@ -22,25 +22,25 @@ use super::{
 };
 use crate::engine::{BegunStep, Leaders, Roster, Scheduler};
 
-const UNDER_WAY: &str = "still under way when the run ended";
+const UNDER_WAY: &str = "still active when the run ended";
 
-/// Walks a timeline. Call [`Nemesis::act`] between the ticks.
+/// Executes a fault timeline in the simulation. Call [`Nemesis::act`] between ticks.
 pub struct Nemesis {
     pub(super) world: World,
     pub(super) recorder: Rc<Recorder>,
     pub(super) view: Rc<RefCell<ClusterView>>,
     pub(super) scenario: Rc<Scenario>,
     pub(super) nodes: BTreeMap<NodeId, MachineId>,
-    /// Nodes that are not to run: spares that nobody has added, and members that were removed.
+    /// Nodes outside the cluster, which a heal does not start: spares that were not added, and removed members.
     pub(super) absent: BTreeSet<NodeId>,
-    /// Nodes that were told to stop, and run still: by which fault.
+    /// Nodes that are shutting down gracefully, each with the fault that requested the shutdown.
     pub(super) stopping: BTreeMap<NodeId, u32>,
-    /// Nodes that a heal did not start, because the operator is out to remove them.
+    /// Nodes that a heal did not start, because a request to remove them is in flight.
     leaving: BTreeSet<NodeId>,
-    /// Machines of each group of clients, by the group's name.
+    /// The machines of each client group, by group name.
     pub(super) clients: BTreeMap<String, Vec<MachineId>>,
     pub(crate) scheduler: Scheduler,
-    /// How many writes of each disk went astray.
+    /// The number of misdirected sectors on each node's disk at the last check.
     misdirected: BTreeMap<NodeId, u64>,
     /// The files that faults have deleted on each node.
     pub(super) missing_files: BTreeMap<NodeId, Vec<String>>,
@@ -51,24 +51,27 @@ pub struct Nemesis {
     pub(super) operator: Operator,
 }
 
-/// A fault under way.
+/// A fault that has started and not yet ended.
 pub(super) struct Active {
     pub(super) fault: u32,
     ends: Option<Nanos>,
-    /// What it still holds; a fault that holds nothing, and has no more to do, is over.
+    /// The resources that the fault still impairs. The fault ends when this is empty and no recurring action remains.
     pub(super) things: Vec<Thing>,
     pub(super) pulse: Option<Pulse>,
 }
 
 impl Active {
-    /// Whom the operator is out for, and what to do.
+    /// Returns the target node and action of this fault's pending admin request, if any.
     fn admin_action(&self) -> Option<(NodeId, AdminAction)> {
         self.pulse.as_ref().and_then(Pulse::admin_action)
     }
 }
 
 impl Nemesis {
-    /// `nodes` and `clients` are machines, those of clients by the name of their group; `conducts` bid publishers.
+    /// Creates a nemesis for the steps in `drawn`.
+    ///
+    /// `nodes` and `clients` map node ids and client group names to machines. `controls` has the handles through which
+    /// faults control publishers.
     pub fn new(
         (world, view): (World, Rc<RefCell<ClusterView>>),
         recorder: Rc<Recorder>,
@@ -100,12 +103,12 @@ impl Nemesis {
         }
     }
 
-    /// Starts the timeline's clock: steps are timed from now.
+    /// Starts the timeline. Step times are relative to this call.
     pub fn begin(&mut self) {
         self.scheduler.begin();
     }
 
-    /// Ends what is over and begins what is due.
+    /// Ends expired faults and starts the steps that are due.
     pub fn act(&mut self) {
         if self.scheduler.elapsed().is_none() {
             return;
@@ -125,7 +128,8 @@ impl Nemesis {
         }
     }
 
-    /// Records what misdirected writes have taken: what they should have written, and what was where they went.
+    /// Records `SyncedDataLost` for each node with new misdirected writes. Such a write loses both its own data and the
+    /// data that it overwrites.
     fn note_misdirected(&mut self) {
         for (node, machine) in &self.nodes {
             let astray = self.world.disk(*machine).counters().sectors_misdirected;
@@ -135,7 +139,8 @@ impl Nemesis {
         }
     }
 
-    /// Ends every fault and starts every node. An operator's request cannot be called back: see [`Self::hear`].
+    /// Ends every fault and starts every node. Pending admin requests cannot be cancelled: see
+    /// [`Self::poll_admin_replies`].
     pub fn heal(&mut self) {
         self.note_misdirected();
         while let Some(over) = self.active.iter().position(|active| active.admin_action().is_none()) {
@@ -152,23 +157,24 @@ impl Nemesis {
         }
     }
 
-    /// Takes down what the operator has to say after the last heal.
+    /// Records replies to admin requests that arrive after the final heal.
     pub fn hear(&mut self) {
         self.beat(self.world.now());
     }
 
-    /// A node was not removed after all: it runs again, if only that kept it down.
+    /// Starts `node` if a heal left it down for a removal that then did not happen.
     pub(super) fn stays(&mut self, node: NodeId) {
         if self.leaving.remove(&node) {
             self.start(node);
         }
     }
 
-    /// A node's process has ended by itself, or because it was told to.
+    /// Records that a node's process has exited, by itself or after a shutdown request.
     pub fn node_exited(&mut self, node: NodeId) {
         let told = self.stopping.remove(&node);
         let how = if told.is_some() { NodeDown::Stopped } else { NodeDown::Exited };
-        // A missing file excuses an exit, but not a start with less data.
+        // A node may refuse to run without a deleted file. The loss is recorded only on such an exit, so a node that
+        // starts with missing data still fails the checks.
         if told.is_none() && self.exited_for_lost_file(node) {
             self.recorder.record(EventKind::SyncedDataLost { node });
         }
@@ -182,7 +188,7 @@ impl Nemesis {
                 self.holds.take(fault, Thing::Node(node), Grip::Down);
                 self.active[position].things.push(Thing::Node(node));
             }
-            // The fault was over before the node was.
+            // The fault ended before the node finished shutting down, so restart the node now.
             None => {
                 self.start(node);
                 self.tell(fault);
@@ -190,7 +196,7 @@ impl Nemesis {
         }
     }
 
-    /// What every step did. Steps that never began had no effect.
+    /// Returns the record of every step. Steps that never started are reported as having no effect.
     pub fn records(mut self) -> Vec<FaultRecord> {
         for active in mem::take(&mut self.active) {
             let is_errand = active.admin_action().is_some();
@@ -198,14 +204,14 @@ impl Nemesis {
             for thing in things {
                 self.holds.credit(thing);
             }
-            let note = if is_errand { "the operator was not back when the run ended" } else { UNDER_WAY };
+            let note = if is_errand { "the admin request was still pending when the run ended" } else { UNDER_WAY };
             self.holds.effect(fault).notes.push(note.into());
             self.tell(fault);
         }
         self.scheduler.records()
     }
 
-    /// The nodes that are to run, other than those that a fault holds down.
+    /// Returns the nodes that belong to the cluster, whether they are running or down.
     pub(super) fn present(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().filter(|node| !self.absent.contains(node)).collect()
     }
@@ -219,12 +225,12 @@ impl Nemesis {
         self.end_spent();
     }
 
-    /// How many nodes do not run.
+    /// Returns the number of cluster nodes that are not running.
     pub(super) fn down(&self) -> u64 {
         self.present().iter().filter(|node| !self.world.is_running(self.nodes[*node])).count() as u64
     }
 
-    /// Starts a node; false if it runs.
+    /// Starts a node. Returns false if it was already running.
     pub(super) fn start(&self, node: NodeId) -> bool {
         let machine = self.nodes[&node];
         if self.world.is_running(machine) {
@@ -235,7 +241,7 @@ impl Nemesis {
         true
     }
 
-    /// Takes `thing` out of the hands of every fault.
+    /// Removes the impairments of all faults from `resource`.
     pub(super) fn release_all(&mut self, thing: Thing) {
         for fault in self.holds.holders(thing) {
             self.holds.release(fault, thing);
@@ -245,7 +251,7 @@ impl Nemesis {
         }
     }
 
-    /// Ends faults that hold nothing any more.
+    /// Ends the faults that have no impaired resources and no recurring action left.
     pub(super) fn end_spent(&mut self) {
         while let Some(spent) = self.active.iter().position(|active| active.things.is_empty() && active.pulse.is_none())
         {
@@ -269,12 +275,12 @@ impl Nemesis {
         }
     }
 
-    /// Writes what a fault has done into its record.
+    /// Writes the fault's measured effect into its record.
     fn tell(&mut self, fault: u32) {
         let covered = self.holds.was_covered(fault);
         let effect: &Effect = self.holds.effect(fault);
         let description = effect.describe(if covered {
-            "nothing: another fault did the same all the while"
+            "nothing: another fault masked it for its whole duration"
         } else {
             effect::nothing(&self.scheduler.record(fault).kind)
         });

@@ -1,7 +1,7 @@
-//! Whoever runs the cluster: a machine of its own that asks nodes, over the same network, for what a step wants.
+//! The simulated operator: a separate machine that sends admin requests to the nodes over the simulated network.
 //!
-//! It knows every node's address, walks as `warren ctl` does (from node to node until one says who leads, again and
-//! again until time is up), and takes no short cut. Its links are as good as a client's: only a black hole cuts them.
+//! Like `warren ctl`, it tries each node's address until a node names the leader, and retries until the timeout. It has
+//! no direct access to node state. Its links behave like client links: only a black hole cuts them.
 
 use std::{
     cell::RefCell,
@@ -20,10 +20,10 @@ use warren_platform::{NodeId, Platform};
 use super::{Nemesis, wording::Named};
 use crate::addresses::cluster_address;
 
-/// How long the operator tries. Elections are over by then, if there can be any.
+/// The timeout of an admin request, including retries. It is long enough for a leader election to finish.
 const WITHIN: Duration = Duration::from_secs(10);
 
-/// What the nemesis and the operator's machine share.
+/// The handle through which the nemesis passes admin requests to the operator's machine and reads the replies.
 #[derive(Clone, Default)]
 pub struct Operator(Rc<Shared>);
 
@@ -35,7 +35,7 @@ struct Shared {
 }
 
 impl Operator {
-    /// Adds the operator's machine to the world. `addresses`: where nodes await each other.
+    /// Adds the operator's machine to the world. `addresses` are the nodes' peer addresses.
     pub fn add(&self, world: &World, addresses: Vec<String>) -> MachineId {
         let shared = Rc::clone(&self.0);
         let boot = move |platform: SimPlatform| {
@@ -69,7 +69,7 @@ impl Shared {
 }
 
 impl Nemesis {
-    /// Sends the operator off; false if there is nobody that the step could mean.
+    /// Sends the admin request for a step. Returns false if the step's target matches no node.
     pub(super) fn operate(&mut self, fault: u32, node: &Named, admin_action: AdminAction) -> bool {
         let Some(&node) = node.nodes.first() else { return false };
         let name = |queue: usize| self.scenario.queues[queue].name.clone();
@@ -88,7 +88,7 @@ impl Nemesis {
         true
     }
 
-    /// Takes the operator's answer down, if there is one by now.
+    /// Records the reply to the fault's admin request. Returns false if the request is still pending.
     pub(super) fn answered(&mut self, fault: u32, node: NodeId, admin_action: AdminAction) -> bool {
         let Some(answer) = self.operator.0.answers.borrow_mut().remove(&fault) else { return false };
         if let (Ok(Reply::Done(_)), AdminAction::Grow { queue } | AdminAction::Shrink { queue }) =
@@ -109,11 +109,11 @@ impl Nemesis {
                     Change::Leader { .. } => ("changed", "leader"),
                     Change::Voters { .. } => ("changed", "group"),
                     Change::Cluster { .. } => ("changed", "cluster"),
-                    Change::Drained { .. } => unreachable!("no step asks for it"),
+                    Change::Drained { .. } => unreachable!("no step drains a node"),
                 };
                 effect.notes.push(change.to_string());
             }
-            Ok(other) => effect.notes.push(format!("nothing: the answer was {other:?}")),
+            Ok(other) => effect.notes.push(format!("nothing: unexpected reply {other:?}")),
             Err(error) => effect.notes.push(format!("nothing: {error}")),
         }
         if !self.absent.contains(&node) {

@@ -1,4 +1,5 @@
-//! Faults that do something again and again until they end.
+//! Faults that act repeatedly until they end: link flapping, connection churn, rolling restarts, and polling for admin
+//! replies.
 
 use std::{collections::VecDeque, mem, time::Duration};
 
@@ -12,17 +13,17 @@ use super::{
     wording::Named,
 };
 
-/// Whoever stops nodes kills those that take longer, as systemd does after a while.
+/// A node that has not exited this long after a shutdown request is killed, as under systemd.
 const STOP_PATIENCE: Duration = Duration::from_secs(20);
 
-/// What an active fault does at its next beat.
+/// The recurring action of an active fault, and the time at which it next runs.
 pub(super) struct Pulse {
     next: Nanos,
     beat: Beat,
 }
 
 enum Beat {
-    /// Cuts these links, or joins them again.
+    /// Alternately cuts and restores these links.
     Flap {
         links: Vec<Thing>,
         half: Duration,
@@ -31,17 +32,18 @@ enum Beat {
         client: String,
         every: Duration,
     },
-    /// Takes the next node down, or starts the one that is down. An older Warren comes back as today's.
+    /// Alternately takes the next node down and restarts it. A node that ran an older Warren release restarts with the
+    /// current version.
     Rolling {
         left: VecDeque<NodeId>,
         down: Duration,
         pause: Duration,
-        /// Whether nodes are told to stop, and not killed.
+        /// Whether nodes are shut down gracefully instead of killed.
         stop: bool,
-        /// Who was told, and when it is killed if it still runs.
+        /// The node that is shutting down, and the deadline at which it is killed.
         told: Option<(NodeId, Nanos)>,
     },
-    /// Looks whether the operator is back.
+    /// Polls for the reply to an admin request.
     AdminAction {
         node: NodeId,
         admin_action: AdminAction,
@@ -49,7 +51,7 @@ enum Beat {
 }
 
 impl Pulse {
-    /// Whom the operator is out for, and what to do.
+    /// Returns the target node and action of the pending admin request, if any.
     pub(super) fn admin_action(&self) -> Option<(NodeId, AdminAction)> {
         match self.beat {
             Beat::AdminAction { node, admin_action } => Some((node, admin_action)),
@@ -59,7 +61,7 @@ impl Pulse {
 }
 
 impl Nemesis {
-    /// What an action that has begun goes on to do, beginning now.
+    /// Returns the recurring part of `action`, if any, due immediately. For an admin action, also sends the request.
     pub(super) fn pulse(&mut self, fault: u32, action: &Action<Named>) -> Option<Pulse> {
         let beat = match action {
             Action::Flap { isolate, period } => {
@@ -73,7 +75,7 @@ impl Nemesis {
             Action::RollingRestart { node, down, pause, stop } => {
                 let left = node.nodes.iter().copied().collect();
                 if let Some(from) = &self.scenario.from {
-                    let note = format!("whoever came back was today's Warren, and no longer {from}");
+                    let note = format!("restarted nodes were upgraded from {from} to the current Warren");
                     self.holds.effect(fault).notes.push(note);
                 }
                 Beat::Rolling { left, down: *down, pause: *pause, stop: *stop, told: None }
@@ -86,7 +88,7 @@ impl Nemesis {
         Some(Pulse { next: self.world.now(), beat })
     }
 
-    /// Does what is due of all active faults, and ends those that have no more to do.
+    /// Runs the recurring actions that are due, and ends the faults that have finished.
     pub(super) fn beat(&mut self, now: Nanos) {
         for position in 0..self.active.len() {
             let fault = self.active[position].fault;
@@ -133,7 +135,7 @@ impl Nemesis {
         self.end_spent();
     }
 
-    /// When a node that is told to stop now is killed after all.
+    /// Requests a graceful shutdown of `node`. Returns the deadline at which the node is killed.
     fn tell_to_stop(&mut self, fault: u32, node: NodeId) -> Nanos {
         self.world.upgrade(self.nodes[&node]);
         self.world.tell_to_stop(self.nodes[&node]);
@@ -142,7 +144,8 @@ impl Nemesis {
         Nanos(self.world.now().0 + nanos(STOP_PATIENCE))
     }
 
-    /// How long to wait for the node that was told; `None` once it is down.
+    /// Checks the node that is shutting down, and kills it if its deadline has passed. Returns the delay until the next
+    /// check, or `None` once the node is down.
     fn await_stop(&mut self, position: usize, told: &mut Option<(NodeId, Nanos)>) -> Option<Duration> {
         let (node, until) = (*told)?;
         if self.stopping.contains_key(&node) && self.world.now() < until {

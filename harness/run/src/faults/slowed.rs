@@ -1,4 +1,4 @@
-//! Which nodes a fault keeps from counting time as they should.
+//! Finds the nodes whose timers fire late because of a fault.
 
 use std::collections::BTreeSet;
 
@@ -10,12 +10,12 @@ use super::{
     holds::{Grip, Holds, Thing},
 };
 
-/// A clock that loses no more than this, in parts per million, still keeps every bound that leaves a node twice its
-/// time.
+/// The largest clock slowdown, in parts per million, at which a node does not count as slowed. Such a node still meets
+/// every deadline that allows twice the nominal time.
 const LOSS_MAX: i32 = 250_000;
 
 impl Nemesis {
-    /// Nodes whose process is held or polled slowly, or whose clock runs slow or stands.
+    /// Returns the nodes that are paused, have a slow CPU, or have a slow or frozen clock.
     pub fn slowed(&self) -> BTreeSet<NodeId> {
         let slowed = |(node, machine): &(&NodeId, &MachineId)| is_slowed(&self.holds, **node, **machine);
         self.nodes.iter().filter(slowed).map(|(node, _)| *node).collect()

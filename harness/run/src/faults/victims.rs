@@ -1,7 +1,7 @@
-//! Whom a step may harm, for the checkers: what nothing has harmed owes everything.
+//! Determines which nodes and clients a step may affect. The checkers require full service from all others.
 //!
-//! Rather one too many than one too few: a partition is taken to harm all whom it names, and a ring everybody. What an
-//! operator asks for harms nobody, unless a node is to leave: a correct cluster goes on serving through it.
+//! The set errs on the large side: a partition affects every node that it names, and a ring affects all nodes. Admin
+//! actions other than removing a member affect no node, because a correct cluster keeps serving during them.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use warren_platform::NodeId;
 
 use super::wording::{Named, touched};
 
-/// `cluster` are the nodes that are to run.
+/// Returns the nodes and clients that `action` may affect. `cluster` lists the current members.
 pub fn victims(action: &Action<Named>, cluster: &[NodeId], history: &History) -> BTreeSet<Victim> {
     match action {
         Action::Reset(Reset::Client(group)) | Action::Client { client: group, .. } => clients(group, history),
@@ -24,7 +24,7 @@ pub fn victims(action: &Action<Named>, cluster: &[NodeId], history: &History) ->
     }
 }
 
-/// The clients of a group: `con-1`, `con-2`, … of `con`.
+/// Returns the clients of a group, such as `con-1` and `con-2` for `con`.
 fn clients(group: &str, history: &History) -> BTreeSet<Victim> {
     let of_group = |name: &String| name.rsplit_once('-').is_some_and(|(of, _)| of == group);
     let found = (0..).map(ClientId).zip(&history.clients).filter(|(_, name)| of_group(name));

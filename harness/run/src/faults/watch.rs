@@ -1,4 +1,4 @@
-//! Waits for what the steps of a timeline wait for.
+//! Evaluates the `after` and `when` triggers of steps against the history.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,33 +9,34 @@ use ferret_history::{ClientId, Connection, EventKind, History, Settle};
 use ferret_scenario::{DrawnStep, Happening, Scenario, Tally, Trigger};
 use warren_platform::{GroupId, NodeId, Observation};
 
-/// A step of the timeline, with its number.
+/// A timeline step with its fault index.
 pub type Numbered = (u32, DrawnStep);
 
-/// What a history has shown so far, as far as triggers ask for it.
+/// Tracks the message counts and events that triggers depend on.
 #[derive(Default)]
 pub struct Watch {
-    /// How many events it has looked at.
+    /// The number of history events already processed.
     seen: usize,
-    /// Since when happenings count, as a position in the history; `None`: not yet.
+    /// The history position from which events can fire `when` triggers. `None` before the timeline starts.
     from: Option<usize>,
     counts: BTreeMap<Tally, u64>,
     happened: BTreeSet<Happening>,
-    /// Queues by group, as indices.
+    /// The queue index of each Raft group.
     groups: BTreeMap<GroupId, usize>,
-    /// Who led each queue last.
+    /// The last known leader of each queue.
     leaders: BTreeMap<usize, NodeId>,
     connected: BTreeSet<ClientId>,
 }
 
 impl Watch {
-    /// From the next look on, what happens counts.
+    /// Processes the existing history, then enables `when` triggers for later events.
     pub fn begin(&mut self, history: &History) {
         self.look(history);
         self.from = Some(self.seen);
     }
 
-    /// Looks at what has been added to the history. Call it between ticks: what is recorded by then keeps its place.
+    /// Processes the events added since the last call. Call this between ticks, when the order of recorded events is
+    /// final.
     pub fn look(&mut self, history: &History) {
         for event in &history.events[self.seen..] {
             self.see(&event.kind, history);
@@ -43,12 +44,12 @@ impl Watch {
         }
     }
 
-    /// The history has lost so many events at its beginning, all of which were looked at.
+    /// Adjusts the read position after `events` already processed events were removed from the start of the history.
     pub(crate) fn released(&mut self, events: usize) {
         self.seen -= events;
     }
 
-    /// Whether what the trigger waits for has come.
+    /// Returns whether the trigger's condition has been met.
     pub fn came(&self, trigger: &Trigger) -> bool {
         match trigger {
             Trigger::Reached(tally, count) => self.count(*tally) >= *count,
@@ -56,8 +57,8 @@ impl Watch {
         }
     }
 
-    /// Moves the steps whose trigger has come from `awaiting` to `pending`, which is in the order of their times.
-    /// `since`: how long the timeline has been running.
+    /// Moves the steps whose trigger has fired from `awaiting` to `pending`, which stays sorted by start time.
+    /// `elapsed` is the time since the timeline started.
     pub fn arm(&self, scenario: &Scenario, since: Duration, awaiting: &mut Vec<Numbered>, pending: &mut Vec<Numbered>) {
         let came = |(_, step): &mut Numbered| {
             scenario.steps[step.step].trigger.as_ref().is_some_and(|trigger| self.came(trigger))
@@ -73,7 +74,7 @@ impl Watch {
         self.counts.get(&tally).copied().unwrap_or(0)
     }
 
-    /// The queue is led by this node, however that is known.
+    /// Records that `node` leads `queue`. Fires the `leader-changed` trigger if another node led it before.
     pub fn leads(&mut self, queue: usize, node: NodeId) {
         if self.leaders.insert(queue, node).is_some_and(|before| before != node) {
             self.happen(Happening::LeaderChanged(queue));
@@ -95,7 +96,7 @@ impl Watch {
             }
             EventKind::Settle { settle: Settle::Ack { .. }, .. } => self.add(Tally::Acked),
             EventKind::ChannelOpened { client, connection: Connection::New, .. } => {
-                // "pub-2" is of the group "pub".
+                // Client "pub-2" belongs to group "pub".
                 let name = history.clients.get(client.0 as usize).and_then(|name| name.rsplit_once('-'));
                 if let (false, Some((group, _))) = (self.connected.insert(*client), name) {
                     self.happen(Happening::Reconnected(group.to_owned()));
@@ -151,45 +152,45 @@ impl Watch {
     }
 }
 
-/// Why a step never began, once the run is over.
+/// Explains, at the end of the run, why a step's trigger never fired.
 pub fn never_came(trigger: &Trigger, watch: &Watch, queue: impl Fn(usize) -> String) -> String {
     let never = match trigger {
         Trigger::Reached(tally, count) => {
             return format!(
-                "its trigger never came: {} of {count} messages were {}",
+                "its trigger never fired: {} of {count} messages were {}",
                 watch.count(*tally),
                 tally.name()
             );
         }
         Trigger::Happened(happening) => match happening {
             Happening::LeaderChanged(of) => format!("the leader of {} did not change", queue(*of)),
-            Happening::Redelivered(of) => format!("nothing of {} was redelivered", queue(*of)),
+            Happening::Redelivered(of) => format!("no message of {} was redelivered", queue(*of)),
             Happening::SnapshotInstalled(of) => format!("no replica of {} received a snapshot", queue(*of)),
-            Happening::Compacted(of) => format!("no log of {} was cut", queue(*of)),
+            Happening::Compacted(of) => format!("no log of {} was compacted", queue(*of)),
             Happening::Down(Some(node)) => format!("{node} did not go down"),
             Happening::Down(None) => "no node went down".into(),
             Happening::Restarted(Some(node)) => format!("{node} was not restarted"),
             Happening::Restarted(None) => "no node was restarted".into(),
-            Happening::Reconnected(group) => format!("no {group} client made another connection"),
+            Happening::Reconnected(group) => format!("no {group} client reconnected"),
         },
     };
-    format!("its trigger never came: {never}")
+    format!("its trigger never fired: {never}")
 }
 
-/// The trigger as the end of a sentence: "once 1000 messages were confirmed".
+/// Describes the trigger as a clause, such as "once 1000 messages were confirmed".
 pub fn once(trigger: &Trigger, queue: impl Fn(usize) -> String) -> String {
     match trigger {
         Trigger::Reached(tally, count) => format!("once {count} messages were {}", tally.name()),
         Trigger::Happened(happening) => match happening {
-            Happening::LeaderChanged(of) => format!("once {} had another leader", queue(*of)),
+            Happening::LeaderChanged(of) => format!("once {} had a new leader", queue(*of)),
             Happening::Redelivered(of) => format!("once a message of {} was redelivered", queue(*of)),
             Happening::SnapshotInstalled(of) => format!("once a replica of {} had received a snapshot", queue(*of)),
-            Happening::Compacted(of) => format!("once a log of {} was cut", queue(*of)),
+            Happening::Compacted(of) => format!("once a log of {} was compacted", queue(*of)),
             Happening::Down(Some(node)) => format!("once {node} was down"),
             Happening::Down(None) => "once a node was down".into(),
             Happening::Restarted(Some(node)) => format!("once {node} was restarted"),
             Happening::Restarted(None) => "once a node was restarted".into(),
-            Happening::Reconnected(group) => format!("once a {group} client had another connection"),
+            Happening::Reconnected(group) => format!("once a {group} client reconnected"),
         },
     }
 }

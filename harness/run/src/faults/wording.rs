@@ -1,4 +1,4 @@
-//! A step in the words of a person on call: who was hit, in which role, for how long.
+//! Resolves a step's targets and describes the step for users: which nodes, in which roles, for how long.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -8,21 +8,21 @@ use ferret_scenario::{
 };
 use warren_platform::NodeId;
 
-/// Whom a step hits, and how to call them.
+/// The nodes that a step targets, with a label for messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Named {
-    /// Sorted, each once.
+    /// The target nodes, sorted and without duplicates.
     pub nodes: Vec<NodeId>,
-    /// "n2 (leader of orders)".
+    /// The nodes and their roles as shown to users, such as "n2 (leader of orders)".
     pub words: String,
-    /// Roles that nobody had: "orders has no leader".
+    /// One explanation for each role that matched no node, such as "orders has no leader".
     pub nobody: Vec<String>,
 }
 
-/// Names the nodes that `drawn`, which was drawn from `written`, means now.
+/// Resolves a step's targets to nodes, by their current roles, and labels them.
 ///
-/// `leader` and `followers` are asked by index of the queue; without a leader, nobody follows. `cluster` is its number
-/// of nodes.
+/// `written` has the targets as in the scenario, and `drawn` has them after the seed's random choices. Queues are
+/// identified by index. A queue without a leader has no followers. `cluster` is the number of nodes.
 pub fn name(
     written: &[Target],
     drawn: &[DrawnTarget],
@@ -68,7 +68,7 @@ pub fn name(
             Target::OneLearner(of) => Some(format!("learner of {}", queue(of))),
             Target::Majority if found.len() > 1 => Some("a majority".into()),
             Target::Minority if found.len() > 1 => Some("a minority".into()),
-            Target::Any | Target::Majority | Target::Minority => Some("drawn".into()),
+            Target::Any | Target::Majority | Target::Minority => Some("random".into()),
             Target::All if found.len() > 1 => Some("all nodes".into()),
             Target::All | Target::Node(_) => None,
         };
@@ -85,11 +85,11 @@ pub fn name(
         }
         nodes.extend(found);
     }
-    let words = if words.is_empty() { format!("nobody ({})", nobody.join(", ")) } else { words.join(", ") };
+    let words = if words.is_empty() { format!("no node ({})", nobody.join(", ")) } else { words.join(", ") };
     Named { nodes: nodes.into_iter().collect(), words, nobody }
 }
 
-/// Whom a queue with a leader can lack.
+/// Returns the name of the missing role when `target` matches no node although the queue has a leader.
 fn lacking(target: &Target) -> &'static str {
     match target {
         Target::OneLearner(_) => "learner",
@@ -98,7 +98,7 @@ fn lacking(target: &Target) -> &'static str {
     }
 }
 
-/// The step in words. `queues` names the queues, `cluster` lists all nodes.
+/// Describes a step for users. `queues` supplies the queue names, and `cluster` lists all nodes.
 pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue], cluster: &[NodeId]) -> String {
     let what = match action {
         Action::Partition(Partition::Isolate(inside)) => {
@@ -110,7 +110,7 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
             format!("partition {}", parts.join(" | "))
         }
         Action::OneWay { from, to } => {
-            // What a node sends to itself never meets the wire.
+            // Omit a sole sender from the receivers: a node's messages to itself do not cross the network.
             let alone = |node: &NodeId| from.nodes == [*node];
             let to = if to.nodes.iter().any(alone) && to.nodes.len() > 1 {
                 list(&to.nodes.iter().copied().filter(|node| !alone(node)).collect::<Vec<_>>())
@@ -133,24 +133,24 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
             let halves = halves(bridge, cluster);
             format!("partition {} | {} with {} as the bridge", list(&halves[0]), list(&halves[1]), bridge.words)
         }
-        Action::Partition(Partition::Ring) => "let each node hear only its neighbours on a ring".into(),
+        Action::Partition(Partition::Ring) => "partition the nodes into a ring of overlapping majorities".into(),
         Action::Weather { from, to, weather } => {
             let link = format!("{} → {}", from.words, to.words);
             match weather {
                 Weather::Latency(add) => format!("add {} of latency to {link}", range(add)),
                 Weather::Loss(share) => format!("lose {} of {link}", percent(*share)),
-                Weather::Duplicate(share) => format!("double {} of {link}", percent(*share)),
+                Weather::Duplicate(share) => format!("duplicate {} of {link}", percent(*share)),
                 Weather::Reorder { share, delay } => {
                     format!("hold back {} of {link} by {}", percent(*share), range(delay))
                 }
                 Weather::Bandwidth { bytes_per_second, .. } => {
-                    format!("narrow {link} to {bytes_per_second} bytes per second")
+                    format!("limit {link} to {bytes_per_second} bytes per second")
                 }
             }
         }
-        Action::BlackHole { node } => format!("swallow all to and from {}", node.words),
+        Action::BlackHole { node } => format!("drop all packets to and from {}", node.words),
         Action::Flap { isolate, period } => {
-            format!("cut {} off and on, {} each,", isolate.words, length(*period / 2))
+            format!("alternately isolate and reconnect {}, {} each,", isolate.words, length(*period / 2))
         }
         Action::RollingRestart { node, down, stop, .. } => {
             let how = if *stop { "stop and start" } else { "restart" };
@@ -158,11 +158,11 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
         }
         Action::Wipe { node } => format!("wipe the disk of {}", node.words),
         Action::Trouble { node, trouble } => match trouble {
-            Trouble::SlowCpu { poll } => format!("slow the processor of {} to {} a step", node.words, length(*poll)),
+            Trouble::SlowCpu { poll } => format!("slow the CPU of {} to {} per poll", node.words, length(*poll)),
             Trouble::DiskError(DiskError::Sync) => format!("fail the syncs of {}", node.words),
             Trouble::DiskError(DiskError::Read) => format!("fail the reads of {}", node.words),
             Trouble::DiskError(DiskError::NoSpace) => format!("fill the disk of {}", node.words),
-            Trouble::BitRot { bits } => format!("rot {bits} bit{} of {}", plural(*bits), node.words),
+            Trouble::BitRot { bits } => format!("flip {bits} bit{} on the disk of {}", plural(*bits), node.words),
             Trouble::Misdirect { writes } => {
                 format!("misdirect {writes} write{} of {}", plural(*writes), node.words)
             }
@@ -182,7 +182,7 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
             Trouble::ClockFreeze { wall_only: false } => format!("stop the clocks of {}", node.words),
         },
         Action::Client { client, trouble: ClientTrouble::Slow { poll } } => {
-            format!("slow the {client} clients to {} a step", length(*poll))
+            format!("slow the {client} clients to {} per poll", length(*poll))
         }
         Action::Client { client, trouble: ClientTrouble::Crash } => format!("crash the {client} clients"),
         Action::Client { client, trouble: ClientTrouble::Churn { every } } => {
@@ -192,18 +192,22 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
             let every = length(*every);
             match how {
                 ChannelEnd::Clean => format!("close the channels of the {client} clients every {every}"),
-                ChannelEnd::Error => format!("have the channels of the {client} clients closed every {every}"),
-                ChannelEnd::Half => format!("break off messages of the {client} clients every {every}"),
+                ChannelEnd::Error => format!("cause channel errors on the {client} clients every {every}"),
+                ChannelEnd::Half => format!("truncate messages of the {client} clients every {every}"),
             }
         }
         Action::Client { client, trouble: ClientTrouble::IgnoreFlow } => {
-            format!("let the {client} clients send without holding back")
+            format!("make the {client} clients ignore backpressure")
         }
         Action::Operate { node, admin_action } => match admin_action {
-            AdminAction::TransferLeader { queue } => format!("let {} lead {}", node.words, queues[*queue].name),
-            AdminAction::Grow { queue } => format!("let {} vote in {}", node.words, queues[*queue].name),
-            AdminAction::Shrink { queue } => format!("take the vote of {} in {} away", node.words, queues[*queue].name),
-            AdminAction::AddMember => format!("let {} join the cluster", node.words),
+            AdminAction::TransferLeader { queue } => {
+                format!("make {} the leader of {}", node.words, queues[*queue].name)
+            }
+            AdminAction::Grow { queue } => format!("promote {} to voter of {}", node.words, queues[*queue].name),
+            AdminAction::Shrink { queue } => {
+                format!("remove {} from the voters of {}", node.words, queues[*queue].name)
+            }
+            AdminAction::AddMember => format!("add {} to the cluster", node.words),
             AdminAction::RemoveMember => format!("remove {} from the cluster", node.words),
         },
     };
@@ -213,14 +217,14 @@ pub fn describe(action: &Action<Named>, lasts: Option<Duration>, queues: &[Queue
     }
 }
 
-/// The two halves of the nodes other than `bridge`.
+/// Splits the nodes other than `bridge` into two halves.
 pub fn halves(bridge: &Named, cluster: &[NodeId]) -> [Vec<NodeId>; 2] {
     let others: Vec<NodeId> = cluster.iter().copied().filter(|node| !bridge.nodes.contains(node)).collect();
     let (one, two) = others.split_at(others.len() / 2);
     [one.to_vec(), two.to_vec()]
 }
 
-/// Both directions between nodes that are too far from each other, on a ring on which each hears a majority.
+/// Returns the directed links to cut for a ring partition, in which each node reaches only the majority nearest to it.
 pub fn across_the_ring(ring: &[NodeId]) -> Vec<(NodeId, NodeId)> {
     let near = (ring.len() / 2).div_ceil(2);
     let mut far = Vec::new();
@@ -239,27 +243,28 @@ fn plural(count: u64) -> &'static str {
     if count == 1 { "" } else { "s" }
 }
 
-/// "12.5 %".
+/// Formats a fraction as a percentage, such as "12.5 %".
 fn percent(share: f64) -> String {
     format!("{} %", (share * 1e6).round() / 1e4)
 }
 
-/// Nodes that an action touches, sorted, each once.
+/// Returns the nodes that an action targets, sorted and without duplicates.
 pub fn touched(action: &Action<Named>) -> Vec<NodeId> {
     let mut nodes = BTreeSet::new();
     let _ = action.map(|named| nodes.extend(&named.nodes));
     nodes.into_iter().collect()
 }
 
-/// "n1, n3".
+/// Formats nodes as a list, such as "n1, n3".
 pub fn list(nodes: &[NodeId]) -> String {
     match nodes {
-        [] => "nobody".to_owned(),
+        [] => "no node".to_owned(),
         nodes => nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
     }
 }
 
-/// A length of time as a scenario writes it: "6s", "1.5s", "2min". Drawn ones are rounded to milliseconds.
+/// Formats a duration in scenario syntax, such as "6s", "1.5s" or "2min". Durations above 1 ms are rounded to
+/// milliseconds.
 pub fn length(time: Duration) -> String {
     const MILLI: u128 = 1_000_000;
     let nanos = time.as_nanos();
@@ -272,7 +277,7 @@ pub fn length(time: Duration) -> String {
     format!("{}{name}", nanos / unit)
 }
 
-/// To milliseconds, but for what is shorter than one.
+/// Rounds to the nearest millisecond. Durations below 1 ms are unchanged.
 fn rounded(time: Duration) -> Duration {
     let milli = Duration::from_millis(1);
     if time < milli {
@@ -311,7 +316,7 @@ mod tests {
         assert_eq!(followers.words, "n1, n3 (followers of orders)");
         let drawn = [1, 3].map(|node| DrawnTarget::Node(NodeId(node)));
         assert_eq!(named(&[Target::Majority], &drawn, None).words, "n1, n3 (a majority)");
-        assert_eq!(named(&[Target::Any], &drawn[..1], None).words, "n1 (drawn)");
+        assert_eq!(named(&[Target::Any], &drawn[..1], None).words, "n1 (random)");
     }
 
     #[test]
@@ -321,7 +326,7 @@ mod tests {
         let both = named(&written, &drawn, None);
         assert_eq!((both.words.as_str(), &both.nodes[..]), ("n2", &[NodeId(2)][..]));
         assert_eq!(both.nobody, ["orders has no leader"]);
-        assert_eq!(named(&written[..1], &drawn[..1], None).words, "nobody (orders has no leader)");
+        assert_eq!(named(&written[..1], &drawn[..1], None).words, "no node (orders has no leader)");
     }
 
     #[test]

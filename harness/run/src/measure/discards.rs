@@ -20,13 +20,13 @@ pub(crate) enum Cause {
     Rejected,
     Expired,
     Overflow,
-    /// The queue has both rules, and a client cannot see which one applied.
+    /// The queue has both a TTL and a length limit, and a client cannot see which one applied.
     ExpiredOrOverflow,
 }
 
 #[derive(Default)]
 pub(crate) struct Discards {
-    /// The number of messages, and the first of them.
+    /// For each queue and cause, the number of discarded messages and the first of them.
     pub(crate) counted: BTreeMap<(QueueId, Cause), (u64, MessageId)>,
     /// Cases in which messages are missing, but may have been purged, auto-acked or left behind by the drain.
     pub(crate) uncertain: BTreeSet<(QueueId, Cause)>,
@@ -38,7 +38,7 @@ pub(crate) struct Discards {
 enum State {
     Published,
     Confirmed,
-    /// With the number of earlier deliveries.
+    /// The message was delivered. The field is the number of earlier deliveries.
     Delivered(u32),
     Rejected,
 }

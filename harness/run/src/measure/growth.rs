@@ -1,4 +1,4 @@
-//! How large nodes and queues grew.
+//! Measures peak queue depth, and the peak disk and memory usage of nodes.
 
 use std::collections::BTreeMap;
 
@@ -9,20 +9,20 @@ use warren_platform::{GroupId, Observation};
 pub(super) struct Depths {
     bucket_ns: u64,
     queues: BTreeMap<GroupId, Depth>,
-    /// The most messages that a queue had, and its name.
+    /// The greatest depth of any queue, and that queue's name.
     deepest: (u64, String),
 }
 
-/// A queue as the first replica to tell each fact tells it.
+/// The depth of one queue. Each enqueue and settle counts when the first replica reports it.
 #[derive(Default)]
 struct Depth {
     name: String,
-    /// Messages are numbered from 1 on.
+    /// The highest message number so far. Numbers start at 1.
     numbered: u64,
-    /// A bit for each.
+    /// A bit set of the settled message numbers.
     settled: Vec<u64>,
     settled_count: u64,
-    /// The most messages that it had in each bucket.
+    /// The queue's peak depth in each time bucket.
     peaks: Vec<u64>,
 }
 
@@ -58,7 +58,8 @@ impl Depths {
         }
     }
 
-    /// Also each queue's peaks. The last one stands for all later buckets.
+    /// Returns the run's peak figures, and each queue's peak depth by time bucket. A queue's last value applies to all
+    /// later buckets.
     pub(super) fn finish(self, history: &History) -> (Growth, BTreeMap<GroupId, Vec<u64>>) {
         let largest = |bytes: fn(&DiskSample) -> u64| {
             let sample = history.samples.disks.iter().rev().max_by_key(|sample| bytes(sample));
@@ -90,7 +91,7 @@ impl Depth {
         self.numbered.saturating_sub(self.settled_count)
     }
 
-    /// Nothing has changed up to the beginning of this bucket.
+    /// Extends `peaks` up to and including `bucket`, filling it with the current depth.
     fn reach(&mut self, bucket: usize) {
         self.peaks.resize(self.peaks.len().max(bucket + 1), self.depth());
     }

@@ -1,12 +1,12 @@
-//! How long confirms and deliveries took, and how many there were, over virtual time.
+//! Measures the latency and count of confirms and deliveries, in buckets of virtual time.
 
 use ferret_history::Nanos;
 use ferret_reports::{Latency, LatencyBucket, Quantiles};
 use hdrhistogram::Histogram;
 
-/// Buckets of a chart, at most.
+/// The maximum number of time buckets in a chart.
 const BUCKETS_MAX: u64 = 240;
-/// Lengths that a bucket may have, in nanoseconds: round numbers that a reader can count with.
+/// The allowed bucket lengths in nanoseconds. Round values keep charts readable.
 const BUCKET_LENGTHS: [u64; 8] = [
     100_000_000,
     200_000_000,
@@ -28,9 +28,9 @@ pub(super) fn bucket_length(end: Nanos) -> u64 {
 pub(super) struct Latencies {
     bucket_ns: u64,
     buckets: Vec<LatencyBucket>,
-    /// How long deliveries took in each bucket that is closed.
+    /// The end-to-end latency quantiles of each completed bucket.
     deliveries: Vec<Option<Quantiles>>,
-    /// The confirms and the deliveries of the last bucket.
+    /// The confirm and delivery latencies of the current bucket.
     latest: [Histogram<u64>; 2],
     confirm: Histogram<u64>,
     end_to_end: Histogram<u64>,
@@ -52,7 +52,7 @@ impl Latencies {
         self.latest[0].saturating_record(at.0 - sent.0);
     }
 
-    /// `sent`: when it was published, if this is its first delivery.
+    /// Records a delivery. `sent` is the publish time, and is given only for a message's first delivery.
     pub(super) fn delivered(&mut self, at: Nanos, sent: Option<Nanos>) {
         self.bucket(at).delivered += 1;
         if let Some(sent) = sent {
@@ -61,7 +61,7 @@ impl Latencies {
         }
     }
 
-    /// All but what concerns service; and how long deliveries took in each bucket.
+    /// Returns the latency figures, with the availability fields left unset, and the end-to-end latency of each bucket.
     pub(super) fn finish(mut self, end: Nanos) -> (Latency, Vec<Option<Quantiles>>) {
         self.bucket(end);
         self.close_bucket();

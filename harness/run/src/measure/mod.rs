@@ -1,4 +1,4 @@
-//! From events to a run's figures, in one pass that keeps only what is still under way.
+//! Computes a run's metrics in one pass over its events. Only in-flight operations are kept in memory.
 
 mod discards;
 mod growth;
@@ -24,14 +24,14 @@ pub(super) struct Figures {
     pub(super) sometimes: BTreeMap<Sometimes, u64>,
     /// Confirms in the slowest second of the load.
     pub(super) throughput_min: Option<u32>,
-    /// A queue of which no client would notice that it is down.
+    /// A queue whose availability cannot be measured, because no client waits for a reply from it.
     pub(super) unwatched: Option<String>,
     pub(super) overview: Overview,
     pub(super) discards: Discards,
 }
 
 impl Figures {
-    /// Of a whole history.
+    /// Computes the metrics of a complete history.
     pub(super) fn of(history: &History, roles: &[ClientRole]) -> Self {
         let mut meter = Meter::new(history, roles, history.events.last().map_or(Nanos(0), |last| last.at));
         history.events.iter().for_each(|event| meter.see(event));
@@ -39,7 +39,7 @@ impl Figures {
     }
 }
 
-/// A request that has no answer yet.
+/// A publish or get that awaits its reply.
 #[derive(Clone, Copy)]
 struct Sent {
     at: Nanos,
@@ -61,7 +61,7 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// `history` has the names. Charts are cut for a run that ends at about `end`.
+    /// Creates a meter with the names from `history`. The chart buckets are sized for a run that ends at about `end`.
     pub(super) fn new(history: &History, roles: &[ClientRole], end: Nanos) -> Self {
         let bucket_ns = latency::bucket_length(end);
         Self {
@@ -121,7 +121,7 @@ impl Meter {
         }
     }
 
-    /// `history` is what is left of the events, with the samples.
+    /// Returns the run's metrics. `history` supplies the retained events and the resource samples.
     pub(super) fn finish(self, history: &History) -> Figures {
         let (mut latency, deliveries) = self.latencies.finish(self.now);
         let (growth, depths) = self.depths.finish(history);
@@ -142,7 +142,7 @@ impl Meter {
     }
 }
 
-/// An outcome as reports name it.
+/// Converts a publish outcome to the report's type.
 pub(super) fn in_report(outcome: PublishOutcome) -> Outcome {
     match outcome {
         PublishOutcome::Confirmed => Outcome::Confirmed,
@@ -211,7 +211,7 @@ mod tests {
         );
     }
 
-    /// All nodes are down from 5 s to 15 s and not yet up at 20 s, when the load ends; they are at 25 s.
+    /// All nodes are down from 5 s to 15 s. They have not recovered when the load ends at 20 s, but have by 25 s.
     #[test]
     fn what_does_not_recover_by_the_end_of_the_load_counts_up_to_there() {
         let unknown = EventKind::PublishOutcome { message: message(2), outcome: PublishOutcome::Unknown };
@@ -243,7 +243,11 @@ mod tests {
         assert_eq!(stuck.unavailable_max_ns, 6_000_000_000);
         let confirms = (1..60).flat_map(|at| [(500 + 100 * at, publish(at)), (501 + 100 * at, confirm(at))]);
         let events = [(500, get())].into_iter().chain(confirms).chain([(6_500, nothing())]);
-        assert_eq!(latency(&history(events.collect())).unavailable_max_ns, 101_000_000, "it serves others");
+        assert_eq!(
+            latency(&history(events.collect())).unavailable_max_ns,
+            101_000_000,
+            "the queue still confirms publishes"
+        );
         let unconfirmed = EventKind::PublishOutcome { message: message(1), outcome: PublishOutcome::Unknown };
         let mut blind = history(vec![(0, publish(1)), (0, unconfirmed)]);
         blind.queues = vec!["orders".to_owned()];

@@ -1,4 +1,5 @@
-//! What those met who waited for answers of each queue: unavailability, recovery, the slowest second.
+//! Measures each queue's availability as clients see it: outages, recovery time, and the lowest throughput in one
+//! second.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,21 +12,22 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 #[derive(Default)]
 pub(super) struct Waiting {
-    /// Publishers alone, and with those who get messages one by one. A get that is answered does not help publishers;
-    /// but a queue that confirms serves, though somebody's get is stuck elsewhere.
+    /// Availability by publishes alone, and by publishes and gets together. An answered get does not end an outage for
+    /// publishers, but a queue that confirms publishes is available even if a get is stuck.
     watches: [ServiceWatch; 2],
     clients: BTreeMap<ChannelId, u32>,
     getting: BTreeMap<ChannelId, Sent>,
     any_get: bool,
     faults_ended: Vec<u64>,
     load_stopped: Option<Nanos>,
-    /// The first message of each queue during the load, and the queues where somebody waited for an answer.
+    /// The first message published to each queue during the load. `watched` holds the queues for which a client awaited
+    /// a reply.
     asked: BTreeMap<QueueId, MessageId>,
     watched: BTreeSet<QueueId>,
     /// Publishes that reached no queue. They say nothing about a queue's availability.
     unrouted: BTreeSet<MessageId>,
     first_publish: Option<Nanos>,
-    /// Confirms in each second from then on.
+    /// The number of confirms in each second since the first publish.
     seconds: Vec<u32>,
 }
 
@@ -37,7 +39,7 @@ impl Waiting {
         for watch in &mut self.watches {
             watch.answered(at.0, sent.queue.0, message.publisher.0, sent.at.0, in_report(outcome));
         }
-        // Without confirms, nothing is known at once.
+        // A publish without confirms gets the outcome `Unknown` immediately, which says nothing about availability.
         if self.load_stopped.is_none() && (outcome != PublishOutcome::Unknown || at != sent.at) {
             self.watched.insert(sent.queue);
         }
@@ -63,7 +65,7 @@ impl Waiting {
                     self.asked.entry(queue).and_modify(|first| *first = message.min(*first)).or_insert(message);
                 }
             }
-            // The final drain comes after the load.
+            // Ignore the gets of the final drain, which runs after the load.
             EventKind::Get { channel, queue, .. } if loading => {
                 self.any_get = true;
                 self.watched.insert(queue);
@@ -91,7 +93,7 @@ impl Waiting {
         }
     }
 
-    /// A queue of which no client would notice that it is down: it is only published to, without confirms.
+    /// Returns a queue whose availability cannot be measured, because its only requests are publishes without confirms.
     pub(super) fn unwatched(&self) -> Option<QueueId> {
         let unwatched = self.asked.iter().filter(|(queue, _)| !self.watched.contains(queue));
         unwatched.min_by_key(|(_, first)| **first).map(|(queue, _)| *queue)
@@ -103,12 +105,14 @@ impl Waiting {
         (0..).zip(self.seconds.iter().chain([&0])).take_while(|(second, _)| *second < seconds).map(|(_, n)| *n).min()
     }
 
-    /// Adds the figures of service to `latency`, and gives what publishers met. Unavailability lasts for as long as a
-    /// queue's publishers wait, recovery counts from the end of each fault during the load; of both, the worst queue's
-    /// is given.
+    /// Adds the worst queue's unavailability and recovery time to `latency`, and returns the availability that
+    /// publishers saw.
+    ///
+    /// A queue is unavailable while its publishers wait for a confirm. Recovery time counts from the end of each fault
+    /// during the load.
     pub(super) fn finish(self, end: Nanos, queues: &[String], latency: &mut Latency) -> Service {
         let [publishers, all] = self.watches.map(|watch| watch.finish(end.0));
-        // Without gets, both are the same.
+        // Without gets, the two measurements are identical.
         let services = || [&publishers].into_iter().chain(self.any_get.then_some(&all));
         let ended = &self.faults_ended;
         let name = |queue: u32| queues.get(queue as usize).cloned();

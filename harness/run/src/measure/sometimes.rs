@@ -1,4 +1,4 @@
-//! How often each "sometimes" was reached.
+//! Counts how often each [`Sometimes`] coverage condition occurred.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +49,8 @@ impl Reached {
         *self.counts.entry(what).or_default() += 1;
     }
 
-    /// A lock is never settled, so what is left of a `history` has all of it.
+    /// Adds the number of lock overlaps, and returns all counts. A lock's message is never settled, so even a pruned
+    /// `history` has all lock events.
     pub(super) fn finish(mut self, history: &History) -> BTreeMap<Sometimes, u64> {
         self.counts.insert(Sometimes::LockOverlap, ferret_check::lock_overlaps(history));
         self.counts

@@ -1,4 +1,4 @@
-//! A broker's definitions (JSON): one virtual host of them, with what its policies say.
+//! Reads one virtual host from a JSON definitions file and applies its policies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +12,15 @@ use super::{
     tables::{Table, Tables},
 };
 
-/// The virtual host that every broker begins with.
+/// The default virtual host.
 const ROOT: &str = "/";
 
-/// What the lists have that belongs to a virtual host.
+/// The arrays of a definitions file that describe the topology of a virtual host.
 const LISTS: [&str; 4] = ["queues", "exchanges", "bindings", "policies"];
 
 const DELIVERY_LIMIT: &str = "x-delivery-limit";
 
-/// What a policy can say of a queue in the place of its declaration, as far as scenarios can.
+/// The queue arguments that a scenario can set by policy instead of in the declaration.
 const RULES: [&str; 7] = [
     "x-message-ttl",
     "x-max-length",
@@ -31,17 +31,17 @@ const RULES: [&str; 7] = [
     "x-dead-letter-routing-key",
 ];
 
-/// Why nothing can be taken from a file, and what to do.
+/// The reason why a definitions file cannot be imported, and an optional help text.
 pub(crate) type Refused = (String, Option<&'static str>);
 pub(super) type Arguments = Map<String, Json>;
 
-/// What a scenario says of queues and exchanges.
+/// The queue and exchange names that a scenario refers to or defines.
 #[derive(Default)]
 pub(super) struct Mentions {
     pub(super) texts: BTreeSet<String>,
-    /// Where it names exchanges.
+    /// The exchange names that the scenario refers to.
     pub(super) of_exchanges: BTreeSet<String>,
-    /// Those that it defines itself.
+    /// The queues that the scenario defines itself.
     pub(super) queues: BTreeSet<String>,
     pub(super) exchanges: BTreeSet<String>,
 }
@@ -51,13 +51,13 @@ impl Mentions {
         self.texts.is_empty() && self.of_exchanges.is_empty()
     }
 
-    /// A queue by its name, or as `leader:NAME`.
+    /// Returns whether the scenario refers to the queue, directly or in a target such as `leader:NAME`.
     pub(super) fn has_queue(&self, name: &str) -> bool {
         let target = |text: &String| text.strip_suffix(name).is_some_and(|rest| rest.ends_with(':'));
         self.texts.contains(name) || self.texts.iter().any(target)
     }
 
-    /// How many of a virtual host's queues and exchanges the scenario names.
+    /// Counts the entries of `names` that the scenario refers to. Each entry is `(is_queue, name)`.
     fn count(&self, names: &BTreeSet<(bool, &str)>) -> usize {
         let has = |(is_queue, name): &&(bool, &str)| match is_queue {
             true => self.has_queue(name),
@@ -67,17 +67,17 @@ impl Mentions {
     }
 }
 
-/// One virtual host.
+/// The queues, exchanges, bindings and policies of one virtual host.
 pub(super) struct Broker {
     pub(super) vhost: String,
-    /// The others that have queues or exchanges.
+    /// The other virtual hosts in the file that have queues or exchanges.
     pub(super) other_vhosts: Vec<String>,
     pub(super) queues: BTreeMap<String, Json>,
     pub(super) exchanges: BTreeMap<String, Json>,
-    /// By the exchange that they are of.
+    /// The bindings, keyed by source exchange.
     pub(super) bindings: BTreeMap<String, Vec<Json>>,
     policies: Vec<Policy>,
-    /// Those that an operator lays down beside them.
+    /// Operator policies, which apply in addition to the regular policies.
     operators: Vec<Policy>,
 }
 
@@ -89,7 +89,7 @@ struct Policy {
 }
 
 impl Policy {
-    /// `None`: it counts for nothing.
+    /// Parses a policy. Returns `None` if its pattern is missing or invalid.
     fn read(item: &Json) -> Option<Self> {
         Some(Self {
             pattern: warren_types::compile_pattern(item["pattern"].as_str()?).ok()?,
@@ -106,10 +106,11 @@ impl Policy {
 }
 
 impl Broker {
-    /// Without a `vhost`, that is the one of which the scenario mentions most.
+    /// Parses the definitions of `vhost`. The default is the virtual host with the most names that the scenario refers
+    /// to.
     ///
     /// # Errors
-    /// If the text has no definitions, or it is not clear of which virtual host they are to be; with help.
+    /// Fails if the text has no definitions, or the virtual host is unknown or ambiguous.
     pub(super) fn read(text: &str, vhost: Option<&str>, mentions: &Mentions) -> Result<Self, Refused> {
         let json = cluster_export(text, vhost.unwrap_or(ROOT)).map_err(|why| (why, None))?;
         let list = |name: &str| json[name].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -124,7 +125,7 @@ impl Broker {
                 names.insert((name == "queues", item["name"].as_str().unwrap_or_default()));
             }
         }
-        // Who mentions nothing wants the one where most is.
+        // If the scenario refers to no names, choose the virtual host with the most queues and exchanges.
         let count = |names| if mentions.is_empty() { BTreeSet::len(names) } else { mentions.count(names) };
         let most = vhosts.values().map(count).max().unwrap_or(0);
         let mut likely = vhosts.iter().filter(|(_, names)| count(names) == most).map(|(vhost, _)| *vhost);
@@ -159,7 +160,8 @@ impl Broker {
         })
     }
 
-    /// What the scenario mentions, and what messages can reach from there. If it mentions nothing, that is all.
+    /// Returns tables for the queues and exchanges that the scenario refers to, and all those reachable from them. If
+    /// it refers to none, all are included.
     pub(super) fn tables(&self, mentions: &Mentions, setting: &Setting) -> Tables {
         let plan = Plan::new(self, mentions, setting);
         let mut queues: Vec<&String> = self.queues.keys().filter(|name| mentions.has_queue(name)).collect();
@@ -180,13 +182,13 @@ impl Broker {
         Tables { queues: names.into_iter().map(|name| Table::named(name)).collect(), ..Tables::default() }
     }
 
-    /// The arguments of a queue with what the policies say that count for it, and whether only those say what becomes
-    /// of messages.
+    /// Returns a queue's arguments merged with its policies, and whether all of its [`POLICY_ARGUMENTS`] come from
+    /// policies.
     pub(super) fn of_queue(&self, item: &Json) -> (Arguments, bool) {
         let is_quorum = kind_of(item) == Some("quorum");
         let mut arguments =
             self.arguments(item, &["queues", if is_quorum { "quorum_queues" } else { "classic_queues" }]);
-        // In RabbitMQ only quorum queues have one, whatever policies say.
+        // RabbitMQ applies a policy's delivery limit only to quorum queues.
         if !is_quorum && item["arguments"].get(DELIVERY_LIMIT).is_none() {
             arguments.remove(DELIVERY_LIMIT);
         }
@@ -200,7 +202,8 @@ impl Broker {
         self.arguments(item, &["exchanges"])
     }
 
-    /// What was declared, and what the policies say that count for these `kinds`.
+    /// Returns the declared arguments of `item`, merged with the highest-priority policy and operator policy that apply
+    /// to `kinds`.
     fn arguments(&self, item: &Json, kinds: &[&str]) -> Arguments {
         let mut arguments = item["arguments"].as_object().cloned().unwrap_or_default();
         let name = item["name"].as_str().unwrap_or_default();
@@ -210,7 +213,7 @@ impl Broker {
             for (key, value) in policy.into_iter().flat_map(|policy| &policy.definition) {
                 let key = if key == "alternate-exchange" { key.clone() } else { format!("x-{key}") };
                 let known = arguments.get(&key);
-                // Of two limits the lower one counts; else what was declared.
+                // If both values are numeric limits, the lower wins. Otherwise the existing value wins.
                 let counts = match (known.and_then(Json::as_u64), value.as_u64()) {
                     (Some(declared), Some(said)) => said < declared,
                     _ => known.is_none(),
@@ -228,12 +231,13 @@ fn vhost_of(item: &Json) -> &str {
     item["vhost"].as_str().unwrap_or(ROOT)
 }
 
-/// A queue's type, as far as it was said.
+/// Returns the queue's type, if its definition specifies one.
 pub(super) fn kind_of(item: &Json) -> Option<&str> {
     item["type"].as_str().or(item["arguments"]["x-queue-type"].as_str())
 }
 
-/// What a policy says; some versions write it as pairs.
+/// Returns the keys and values of a policy definition. Some RabbitMQ versions export an array of pairs instead of an
+/// object.
 fn entries(definition: &Json) -> Vec<(String, Json)> {
     let pair = |pair: &Json| Some((pair[0].as_str()?.to_owned(), pair[1].clone()));
     match definition {

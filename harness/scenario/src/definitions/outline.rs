@@ -1,4 +1,4 @@
-//! A scenario to begin with, for the queues and exchanges that somebody has: `ferret new --definitions`.
+//! Generates a starter scenario from a definitions file, for `ferret new --definitions`.
 
 use std::{collections::BTreeSet, fmt::Write, path::Path};
 
@@ -12,47 +12,47 @@ use crate::{
     write::{quoted, table},
 };
 
-/// So many queues are used; more make runs slow, and the file long.
+/// The maximum number of queues in a starter scenario. More would make runs slow and the file long.
 const QUEUES_MAX: usize = 12;
-/// So many are tried.
+/// The maximum number of queues that are considered for inclusion.
 const TRIED_MAX: usize = 100;
 
 const RUN: &str = r#"
 [run]
-duration = "20s"                  # virtual time: then the load stops, faults heal, queues drain, and all is judged
+duration = "20s"                  # virtual time: then the load stops, faults heal, queues drain, and the run is checked
 "#;
 
 const TIMELINE: &str = r#"
-[timeline]                        # what goes wrong; `ferret faults` lists all that can
+[timeline]                        # the faults to inject; `ferret faults` lists all kinds
 steps = [
   { at = "4s", kill = { node = "any" }, for = "2s" },
   { at = "10s", partition = { isolate = "any" }, for = "3s" },
 ]
 "#;
 
-/// What is known of the scenario.
+/// The inputs for generating a starter scenario.
 struct Outline<'a> {
     name: &'a str,
-    /// Where its definitions are, from its own folder.
+    /// The path of the definitions file, relative to the scenario's folder.
     file: &'a str,
     vhost: Option<&'a str>,
     broker: &'a Broker,
-    /// See [`Broker::letter_queues`].
+    /// See [`VhostDefinitions::dead_letter_queues`].
     letters: BTreeSet<&'a str>,
 }
 
-/// A scenario to begin with.
+/// A generated scenario for the user to edit.
 #[derive(Debug)]
 pub struct Sketch {
     pub text: String,
-    /// What whoever has those definitions wants to know of them. They stand in the text, too.
+    /// Notes for the user about the definitions, such as skipped queues. They also appear as comments in `text`.
     pub notes: Vec<String>,
 }
 
-/// The scenario `name`, for the definitions `json` in `file`.
+/// Generates a scenario called `name` from the definitions `json`, which were read from `file`.
 ///
 /// # Errors
-/// If there is no queue in them that a scenario can have; with help.
+/// Fails if the definitions contain no supported queue.
 pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> Result<Sketch, Refused> {
     let broker = Broker::read(json, vhost, &Mentions::default())?;
     let outline = Outline { name, file, vhost, broker: &broker, letters: broker.letter_queues() };
@@ -74,11 +74,11 @@ pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> 
     let mut notes: Vec<String> = left_out.iter().map(why).collect();
     if !broker.other_vhosts.is_empty() && vhost.is_none() {
         let others = broker.other_vhosts.join(", ");
-        notes.push(format!("this is the virtual host {}; --vhost takes another one: {others}", broker.vhost));
+        notes.push(format!("using virtual host {}; select another with --vhost: {others}", broker.vhost));
     }
     notes.extend(broker.queues.keys().filter_map(|queue| {
         let lost = broker.lost_letters(queue)?;
-        Some(format!("what `{queue}` gives up is lost: {lost}"))
+        Some(format!("dead letters of `{queue}` are lost: {lost}"))
     }));
     let more = broker.queues.len() - used.len() - left_out.len();
     if more > 0 {
@@ -93,8 +93,8 @@ pub fn scenario_for(name: &str, file: &str, json: &str, vhost: Option<&str>) -> 
 }
 
 impl Outline<'_> {
-    /// Finds the queues that a scenario can have: all together if possible, since what they lead to may be long, and in
-    /// halves if not.
+    /// Adds supported queues to `used` and the others to `left_out`. Expanding a topology can be slow, so this tries
+    /// all queues at once and bisects on failure.
     fn sort_out<'q>(
         &self,
         queues: &[&'q str],
@@ -114,7 +114,7 @@ impl Outline<'_> {
         }
     }
 
-    /// A scenario that uses these queues.
+    /// Returns the text of a scenario with clients for `queues`.
     fn text(&self, queues: &[&str]) -> String {
         let Self { name, file, vhost, broker, letters } = self;
         let mut text = format!("\nversion = 1\nname = {}\n{RUN}\n[cluster]\nnodes = 3\n", quoted(name));
@@ -134,7 +134,7 @@ impl Outline<'_> {
             }
             format!("name = {}\nqueue = {}", quoted(&name), quoted(queue))
         };
-        // Failed messages come by themselves, but for the only queue.
+        // A dead-letter queue is fed by other queues, so it gets a publisher only if it is the only queue.
         let published = |queue: &&&str| queues.len() == 1 || !letters.contains(**queue);
         for queue in queues.iter().filter(published) {
             let _ = writeln!(text, "\n[[publishers]]\n{}", client("to", queue));
@@ -157,7 +157,7 @@ impl Outline<'_> {
             if broker.has(queue, "x-single-active-consumer") {
                 text.push_str("count = 2\n");
             }
-            // Or nothing would fail, and no dead letter be on its way.
+            // Without rejects, the run would not exercise dead-lettering.
             if broker.has(queue, "x-dead-letter-exchange") {
                 text.push_str("reject = 0.05\n");
             }

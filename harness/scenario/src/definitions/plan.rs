@@ -1,4 +1,5 @@
-//! From a broker's queues and exchanges to tables of a scenario: those that it uses, and what they lead to.
+//! Converts broker definitions to scenario tables, starting at the queues and exchanges that the scenario uses and
+//! following their routes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,11 +15,11 @@ use crate::{
     write::{quoted, table},
 };
 
-/// The longest time to live that a scenario tells from none, in milliseconds: an hour.
+/// The longest TTL that is imported, in milliseconds (one hour). A longer TTL is treated as no TTL.
 const TTL_MAX: u64 = 3_600_000;
 
-/// Where a queue is, how it is kept, how fast it grows and whom it knows far away: no matter of what becomes of
-/// messages here.
+/// Queue arguments for placement, storage, replica growth and federation. They do not affect message outcomes in a
+/// scenario.
 const NO_MATTER: [&str; 13] = [
     "x-queue-type",
     "x-queue-mode",
@@ -35,18 +36,18 @@ const NO_MATTER: [&str; 13] = [
     "x-federation-upstream-set",
 ];
 
-/// The tables in the making.
+/// Builds scenario tables by traversing a broker's topology.
 pub(super) struct Plan<'a> {
     broker: &'a Broker,
     mentions: &'a Mentions,
     setting: &'a Setting,
     tables: Tables,
-    /// Queues (`true`) and exchanges, and whether they are done: an exchange that is not sends to itself, if it comes
-    /// up again.
+    /// Maps `(is_queue, name)` to whether its conversion is complete. Reaching an incomplete exchange again means that
+    /// there is a cycle.
     made: BTreeMap<(bool, String), bool>,
-    /// The same in the order in which they came up.
+    /// The keys of `visited` in insertion order, for rollback.
     order: Vec<(bool, String)>,
-    /// Exchanges that get dead letters. They stand anywhere.
+    /// Dead-letter exchanges still to convert. They can be deferred because their position in the file does not matter.
     later: Vec<String>,
 }
 
@@ -66,18 +67,18 @@ impl<'a> Plan<'a> {
     }
 
     fn refuse(&mut self, what: &str, name: &str, why: impl Into<String>) {
-        let message = format!("a scenario cannot have the {what} `{name}` as it is in these definitions");
+        let message = format!("the {what} `{name}` uses a feature that scenarios do not support");
         self.tables.problems.push((message, why.into()));
     }
 
-    /// Says what is not `usual` of a queue or an exchange.
+    /// Reports each flag of a queue or exchange that differs from its `supported` value.
     fn flags(&mut self, what: &str, item: &Json, usual: &[(&str, bool)]) {
         for (flag, usual) in usual.iter().filter(|(flag, usual)| item[*flag].as_bool().is_some_and(|is| is != *usual)) {
             self.refuse(what, item["name"].as_str().unwrap_or_default(), format!("{flag} is {}", !usual));
         }
     }
 
-    /// Whether it is new, and under way from now on.
+    /// Marks a queue or exchange as visited. Returns `false` if it was visited before.
     fn begin(&mut self, is_queue: bool, name: &str) -> bool {
         let key = (is_queue, name.to_owned());
         if self.made.contains_key(&key) {
@@ -88,8 +89,8 @@ impl<'a> Plan<'a> {
         true
     }
 
-    /// Does something for a binding. Unless the scenario names its end, what cannot be said is left out with it:
-    /// whoever only happens to get the messages too.
+    /// Runs `make` to add the destination of a binding. If the destination is unsupported and is not `named` by the
+    /// scenario, rolls the changes back and returns `false`.
     fn beside(&mut self, named: bool, make: impl FnOnce(&mut Self)) -> bool {
         let Tables { queues, exchanges, problems } = &self.tables;
         let before = (queues.len(), exchanges.len(), problems.len(), self.order.len(), self.later.len());
@@ -139,7 +140,9 @@ impl<'a> Plan<'a> {
                     table.text("dead-letters", queue);
                 }
             }
-            (Some(""), None) => self.refuse("queue", name, "its dead letters go to whatever queue their key names"),
+            (Some(""), None) => {
+                self.refuse("queue", name, "it dead-letters to the default exchange without a fixed routing key")
+            }
             (Some(exchange), key) => {
                 if self.is_there(exchange) {
                     table.text("dead-letter-exchange", exchange);
@@ -170,7 +173,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Whether a scenario can have the exchange. What goes to another one is lost, as on the broker.
+    /// Returns whether the exchange is defined or built in. Messages to a missing exchange are lost, as on the broker.
     fn is_there(&self, exchange: &str) -> bool {
         self.broker.exchanges.contains_key(exchange)
             || self.mentions.exchanges.contains(exchange)
@@ -181,12 +184,12 @@ impl<'a> Plan<'a> {
         if self.mentions.exchanges.contains(name) {
             return;
         }
-        // Exports leave out what every broker has.
+        // Exports omit the built-in `amq.*` exchanges.
         let own = || own_kind(name).map(|kind| json!({ "name": name, "type": kind.name() }));
         let Some(item) = self.broker.exchanges.get(name).cloned().or_else(own) else { return };
         if !self.begin(false, name) {
             if self.made.get(&(false, name.to_owned())) == Some(&false) {
-                self.refuse("exchange", name, "it sends messages on to itself, through others");
+                self.refuse("exchange", name, "it is part of a cycle of exchanges");
             }
             return;
         }
@@ -222,7 +225,7 @@ impl<'a> Plan<'a> {
         self.tables.exchanges.push(table);
     }
 
-    /// Whether anything gets through the exchange to a queue.
+    /// Returns whether the exchange has a route to a queue of the scenario.
     fn leads_on(&self, exchange: &str) -> bool {
         let leads = |binding: &Json| {
             let to = binding["destination"].as_str().unwrap_or_default();
@@ -236,7 +239,7 @@ impl<'a> Plan<'a> {
                 && self.broker.bindings.get(exchange).into_iter().flatten().any(leads)
     }
 
-    /// A binding of the exchange `of`, as TOML has it; `None` for one that leads nowhere.
+    /// Converts a binding of the exchange `source` to an inline TOML table. Returns `None` if it reaches no queue.
     fn binding(&mut self, of: &str, kind: &str, binding: &Json) -> Option<String> {
         let to = binding["destination"].as_str()?;
         let mut row = Table::default();
@@ -264,7 +267,7 @@ impl<'a> Plan<'a> {
                 Some("all") if name == "x-match" => {}
                 Some("any") if name == "x-match" => row.put("match", quoted("any")),
                 Some(text) if name != "x-match" => drop(headers.insert(name.clone(), text.to_owned())),
-                _ => self.refuse("exchange", of, format!("a binding asks for `{name} = {value}`, which is no text")),
+                _ => self.refuse("exchange", of, format!("a binding has the unsupported argument `{name} = {value}`")),
             }
         }
         if !headers.is_empty() {
@@ -278,7 +281,7 @@ pub(super) fn text<'a>(arguments: &'a Arguments, key: &str) -> Option<&'a str> {
     arguments.get(key).and_then(Json::as_str)
 }
 
-/// Writes what a policy could say as well, and takes it from `rest`.
+/// Writes the queue's TTL, limits and overflow mode to `table`, and removes those arguments from `unhandled`.
 fn limits(arguments: &Arguments, setting: &Setting, table: &mut Table, rest: &mut BTreeSet<&str>) {
     let number = |key: &str| arguments.get(key).and_then(Json::as_u64);
     if let Some(ttl) = number("x-message-ttl").filter(|_| rest.remove("x-message-ttl"))
@@ -288,7 +291,7 @@ fn limits(arguments: &Arguments, setting: &Setting, table: &mut Table, rest: &mu
     }
     for (argument, key) in [("x-max-length", "max-length"), ("x-delivery-limit", "delivery-limit")] {
         match arguments.get(argument).and_then(Json::as_i64) {
-            // Later versions of RabbitMQ say so for none.
+            // In newer RabbitMQ versions, -1 means unlimited.
             Some(-1) => drop(rest.remove(argument)),
             Some(limit @ 0..) if rest.remove(argument) => table.put(key, limit),
             _ => {}
@@ -306,7 +309,7 @@ fn limits(arguments: &Arguments, setting: &Setting, table: &mut Table, rest: &mu
         Some("drop-head" | "reject-publish" | "reject-publish-dlx") => drop(rest.remove("x-overflow")),
         _ => {}
     }
-    // What happens only after more time than the run has.
+    // Ignore timeouts that are too long to expire during the run.
     for argument in ["x-expires", "x-consumer-timeout"] {
         if number(argument).is_some_and(|time| u128::from(time) > 2 * setting.load.as_millis()) {
             rest.remove(argument);

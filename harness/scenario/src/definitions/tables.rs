@@ -1,16 +1,16 @@
-//! Tables of a scenario in the making: keys and values as TOML writes them.
+//! A builder for the TOML tables that are generated from definitions.
 
 use std::fmt::Write;
 
 use crate::write::quoted;
 
-/// What definitions come to in a scenario.
+/// The scenario tables generated from a definitions file.
 #[derive(Default)]
 pub(super) struct Tables {
     pub(super) queues: Vec<Table>,
-    /// Each behind those that it sends messages on to.
+    /// Ordered so that each exchange comes after the exchanges that it routes to.
     pub(super) exchanges: Vec<Table>,
-    /// What a scenario cannot say: what it is about, and what stands there.
+    /// An error message and a label for each unsupported definition.
     pub(super) problems: Vec<(String, String)>,
 }
 
@@ -22,12 +22,12 @@ impl Table {
         Self(vec![("name", quoted(name))])
     }
 
-    /// How many keys it has.
+    /// Returns the number of keys.
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// A value that is written as it is.
+    /// Adds a key whose value is written verbatim, without quotes.
     pub(super) fn put(&mut self, key: &'static str, value: impl ToString) {
         self.0.push((key, value.to_string()));
     }
@@ -41,7 +41,7 @@ impl Table {
         format!("{{ {} }}", fields.join(", "))
     }
 
-    /// As an item of the list.
+    /// Appends this table to `out` as a `[[list]]` section.
     pub(super) fn write(&self, list: &str, out: &mut String) {
         let _ = writeln!(out, "\n[[{list}]]");
         for (key, value) in &self.0 {

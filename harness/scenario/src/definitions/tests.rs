@@ -1,7 +1,7 @@
 use super::*;
 use crate::Scenario;
 
-/// As RabbitMQ exports them; what nobody names may be anything.
+/// Definitions in RabbitMQ's export format. Entries that the scenario does not use may be unsupported.
 const BROKER: &str = r##"{
   "rabbit_version": "3.10.8",
   "vhosts": [{ "name": "/" }, { "name": "shop" }],
@@ -63,7 +63,7 @@ fn what_the_scenario_names_is_taken_with_all_that_its_messages_can_reach() {
         ("queues = [{ name = \"own\" }]", Some("own")),
         ("queues = [\n  { name = \"own\" }, # mine, and\n]", Some("own")),
     ] {
-        let written = read(&SCENARIO.replace("QUEUES", queues), BROKER).expect("all of it can be said");
+        let written = read(&SCENARIO.replace("QUEUES", queues), BROKER).expect("the definitions are supported");
         let scenario = parsed(&written);
         let expected: Vec<&str> = first.into_iter().chain(["new", "eu", "buried"]).collect();
         assert_eq!(names(&scenario), expected, "{written}");
@@ -74,8 +74,8 @@ fn what_the_scenario_names_is_taken_with_all_that_its_messages_can_reach() {
         let eu = &queue("eu").rules;
         assert_eq!((eu.length_max, eu.ttl_ms, eu.by_policy), (Some(7), None, false), "the lower limit counts");
         let exchanges: Vec<&str> = scenario.exchanges.iter().map(|exchange| exchange.name.as_str()).collect();
-        assert_eq!(exchanges, ["regions", "orders", "dead"], "each behind those that it sends to");
-        // Nothing has moved, and reading it again needs no file.
+        assert_eq!(exchanges, ["regions", "orders", "dead"], "destination exchanges come first");
+        // Line numbers are unchanged, and a second expansion does not read the file.
         assert_eq!(
             written.lines().nth(3),
             Some(&*SCENARIO.lines().nth(3).expect("a line").replace("definitions", "defined-by"))
@@ -92,9 +92,9 @@ fn what_a_scenario_cannot_say_is_refused_only_if_it_is_used() {
     assert_eq!(problems.len(), 1, "{problems:?}");
     assert!(problems[0].message.contains("the queue `stream`"), "{problems:?}");
     assert_eq!(problems[0].line(), 4);
-    // What the scenario writes itself counts.
+    // A queue defined in the scenario overrides the definitions file.
     let own = used.replace("getters", "queues = [{ name = \"stream\" }]\ngetters");
-    assert_eq!(names(&parsed(&read(&own, BROKER).expect("it is said")))[0], "stream");
+    assert_eq!(names(&parsed(&read(&own, BROKER).expect("the scenario defines the queue")))[0], "stream");
 }
 
 #[test]
@@ -114,10 +114,10 @@ fn what_is_wrong_with_the_taken_part_is_told_where_its_file_is_named() {
     let read = |_: &Path| Ok(wrong.clone());
     let problems = parse_written_out("mine.toml", text, read, Scenario::parse).expect_err("that is too many");
     assert_eq!(problems.iter().map(Problem::line).collect::<Vec<_>>(), [4]);
-    assert!(problems[0].label().contains("it says `priorities = 300`"), "{problems:?}");
+    assert!(problems[0].label().contains("imported as `priorities = 300`"), "{problems:?}");
 }
 
-/// Dead letters keep the key by which they came.
+/// Definitions without a dead-letter routing key, so dead letters keep their original key.
 const WITHOUT_KEY: &str = r#"{
   "queues": [{ "name": "paid", "arguments": { "x-dead-letter-exchange": "failed" } }, { "name": "later" }],
   "exchanges": [{ "name": "shop", "type": "direct" }, { "name": "failed", "type": "direct" }],
@@ -131,15 +131,16 @@ const WITHOUT_KEY: &str = r#"{
 fn who_begins_with_definitions_hears_of_dead_letters_that_nobody_gets() {
     let notes = |broker: &str| scenario_for("mine", "broker.json", broker, None).expect("there are queues").notes;
     let told = notes(BROKER);
-    assert!(told.iter().any(|note| note == "this is the virtual host shop; --vhost takes another one: /"), "{told:?}");
-    assert!(!told.iter().any(|note| note.contains("is lost")), "{told:?}");
+    assert!(told.iter().any(|note| note == "using virtual host shop; select another with --vhost: /"), "{told:?}");
+    assert!(!told.iter().any(|note| note.contains("are lost")), "{told:?}");
     let misspelled = notes(&BROKER.replace("\"dead-letter-exchange\": \"dead\"", "\"dead-letter-exchange\": \"daed\""));
-    let lost = "what `new` gives up is lost: there is no exchange `daed` with a queue";
+    let lost = "dead letters of `new` are lost: there is no exchange `daed` with a queue";
     assert!(misspelled.iter().any(|note| note == lost), "{misspelled:?}");
     let retries = notes(RETRIES);
-    assert!(retries.iter().any(|note| note.starts_with("what `mqtt` gives up is lost")), "{retries:?}");
+    assert!(retries.iter().any(|note| note.starts_with("dead letters of `mqtt` are lost")), "{retries:?}");
     assert_eq!(notes(&WITHOUT_KEY.replace("KEY", "payment")), Vec::<String>::new());
-    let lost = "what `paid` gives up is lost: nothing is bound to the exchange `failed` with the key payment or paid";
+    let lost =
+        "dead letters of `paid` are lost: nothing is bound to the exchange `failed` with the key payment or paid";
     assert_eq!(notes(&WITHOUT_KEY.replace("KEY", "failed")), [lost]);
 }
 
@@ -152,16 +153,17 @@ cluster = { nodes = 3, definitions = "broker.json" }
 publishers = [{ name = "till", exchange = "shop", key = "payment", queue = "paid", rate = 10 }]
 consumers = [{ name = "clerk", queue = "paid" }]
 "#;
-    let lost =
-        |key: &str| parsed(&read(text, &WITHOUT_KEY.replace("KEY", key)).expect("it can be said")).lost_letters();
+    let lost = |key: &str| {
+        parsed(&read(text, &WITHOUT_KEY.replace("KEY", key)).expect("the definitions are supported")).lost_letters()
+    };
     assert_eq!(lost("payment"), Vec::<String>::new());
     assert_eq!(
         lost("refund"),
-        ["what `paid` gives up is lost: `failed` leads nothing with the key `payment` to a queue"]
+        ["dead letters of `paid` are lost: `failed` does not route the key `payment` to any queue"]
     );
 }
 
-/// Another broker: retries, bystanders, names as people have them.
+/// Definitions with a retry loop, unused queues, and names that contain colons and spaces.
 const RETRIES: &str = r##"{
   "parameters": [{ "component": "operator_policy", "vhost": "/", "name": "cap",
     "value": { "pattern": "^orders:", "apply-to": "queues", "priority": 0, "definition": [["max-length", 900]] } }],
@@ -199,23 +201,26 @@ publishers = [
 ]
 timeline = { steps = [{ at = "1s", kill = { node = "leader:orders:new" }, for = "1s" }] }
 "#;
-    let scenario = parsed(&read(text, RETRIES).expect("all of it can be said"));
+    let scenario = parsed(&read(text, RETRIES).expect("the definitions are supported"));
     assert_eq!(names(&scenario), ["mqtt", "orders:new", "wait a while"]);
     // A policy for queues of all kinds limits the deliveries of quorum queues only.
-    let broader = parsed(&read(text, &RETRIES.replace("\"quorum_queues\"", "\"queues\"")).expect("it can be said"));
+    let broader = parsed(
+        &read(text, &RETRIES.replace("\"quorum_queues\"", "\"queues\"")).expect("the definitions are supported"),
+    );
     assert_eq!([0, 1].map(|queue: usize| broader.queues[queue].rules.delivery_limit), [None, Some(7)]);
     let [mqtt, orders, waiting] = [0, 1, 2].map(|queue: usize| &scenario.queues[queue].rules);
     assert_eq!((orders.delivery_limit, orders.length_max, mqtt.delivery_limit), (Some(7), Some(900), None));
     assert_eq!([mqtt, orders, waiting].map(|rules| rules.dead_letters.map(|to| to.0)), [None, Some(2), Some(1)]);
-    // Whatever only waits there may never come, if nothing is rejected.
+    // The only TTL is on the retry queue, which stays empty without rejects. The TTL invariant is therefore not
+    // required.
     assert!(!scenario.expect.invariants.contains(&ferret_check::Invariant::Ttl));
 }
 
 #[test]
 fn a_scenario_to_begin_with_uses_what_can_be_used() {
     let text = scenario_for("mine", "broker.json", RETRIES, None).expect("there are queues").text;
-    assert!(text.contains("# Note: `log` is left out: a scenario cannot have the queue `log`"), "{text}");
-    let scenario = parsed(&read(&text, RETRIES).expect("it can be said"));
+    assert!(text.contains("# Note: `log` is left out: the queue `log` uses a feature"), "{text}");
+    let scenario = parsed(&read(&text, RETRIES).expect("the definitions are supported"));
     let groups: Vec<(&str, &str)> =
         scenario.publishers.iter().map(|group| (group.name.as_str(), names(&scenario)[group.queue])).collect();
     assert_eq!(groups, [("to-mqtt", "mqtt"), ("to-orders-new", "orders:new")]);
@@ -227,7 +232,7 @@ fn a_scenario_to_begin_with_uses_what_can_be_used() {
 #[test]
 fn a_file_without_definitions_is_refused_with_the_reason() {
     let label = |broker: &str, scenario: &str| {
-        let problems = read(&scenario.replace("QUEUES", ""), broker).expect_err("nothing can come of it");
+        let problems = read(&scenario.replace("QUEUES", ""), broker).expect_err("the definitions are invalid");
         format!("{:?}", problems[0])
     };
     assert!(label("queues: []", SCENARIO).contains("it is not JSON"));

@@ -1,11 +1,11 @@
-//! Where messages go in somebody's definitions: into a queue, and from there, if it gives them up.
+//! Finds the publish routes and the dead-letter routes of the queues in a definitions file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{broker::Broker, plan::text};
 use crate::topology::own_kind;
 
-/// Through which exchange messages get to a queue, and what takes them there.
+/// The exchange, routing key and headers with which a message reaches a queue.
 pub(super) struct Entry<'a> {
     pub(super) exchange: &'a str,
     pub(super) key: Option<String>,
@@ -13,7 +13,7 @@ pub(super) struct Entry<'a> {
 }
 
 impl Broker {
-    /// An exchange that clients can publish to, and what takes a message from there to the queue.
+    /// Returns a route to `queue` through an exchange that clients can publish to.
     pub(super) fn way_to(&self, queue: &str) -> Option<Entry<'_>> {
         let is_open = |exchange: &str| self.exchanges.get(exchange).is_some_and(|it| it["internal"] != true);
         let all = self.bindings.iter().filter(|(exchange, _)| is_open(exchange));
@@ -26,7 +26,7 @@ impl Broker {
         let kind = if is_delayed { &item["arguments"]["x-delayed-type"] } else { &item["type"] };
         let way = |key, headers| Some(Entry { exchange, key, headers });
         match kind.as_str() {
-            // Any word will do where the pattern asks for none.
+            // Replace each wildcard with an arbitrary word.
             Some("topic") => {
                 let words = key.split('.').map(|word| if matches!(word, "*" | "#") { "any" } else { word });
                 way(Some(words.collect::<Vec<_>>().join(".")), BTreeMap::new())
@@ -41,7 +41,8 @@ impl Broker {
         }
     }
 
-    /// Why nobody gets what the queue gives up, although it says where to; `None` if somebody may.
+    /// Returns why the queue's dead letters are unroutable. Returns `None` if they may be routable, or if the queue has
+    /// no dead-letter exchange.
     pub(super) fn lost_letters(&self, queue: &str) -> Option<String> {
         let (arguments, _) = self.of_queue(self.queues.get(queue)?);
         let exchange = text(&arguments, "x-dead-letter-exchange")?;
@@ -64,7 +65,8 @@ impl Broker {
         if item["type"] != "direct" {
             return None;
         }
-        // Without a key of their own they keep that by which they came; where that is any, nobody can tell.
+        // Without a dead-letter routing key, messages keep their original key. That key is known only for direct
+        // exchanges.
         let came = self.bindings.iter().flat_map(|(from, all)| all.iter().map(move |binding| (from, binding)));
         let came = came.filter(|(_, binding)| binding["destination"] == queue);
         let keys: Option<Vec<&str>> = match key {
@@ -82,7 +84,7 @@ impl Broker {
         (!fits).then(|| format!("nothing is bound to the exchange `{exchange}` with the key {}", keys.join(" or ")))
     }
 
-    /// Queues that only get what others give up: they wait there, or that is their end.
+    /// Returns the dead-letter targets that are either delay queues or final destinations.
     pub(super) fn letter_queues(&self) -> BTreeSet<&str> {
         let mut found = BTreeSet::new();
         for item in self.queues.values() {
@@ -100,7 +102,7 @@ impl Broker {
         found
     }
 
-    /// Whether messages only wait there, until they are given up and sent on.
+    /// Returns whether the queue has a TTL and a dead-letter exchange, so that it forwards messages after a delay.
     pub(super) fn is_waiting_room(&self, queue: &str) -> bool {
         self.has(queue, "x-message-ttl") && self.has(queue, "x-dead-letter-exchange")
     }

@@ -1,4 +1,4 @@
-//! The ways in which a swarm draws. All of them in whole numbers, so that every machine draws the same.
+//! Random sampling for the swarm. It uses only integer arithmetic, so results are identical on every platform.
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -8,8 +8,8 @@ pub(super) trait Chance {
 
     fn one_of<T: Copy>(&mut self, all: &[T]) -> Option<T>;
 
-    /// A number from `least` up to `most`: as often between one and two times `least` as between two and four times,
-    /// and so on.
+    /// Returns a random number in `min..=max` on a logarithmic scale: `min..2*min` is as likely as `2*min..4*min`, and
+    /// so on.
     fn doubling(&mut self, least: u64, most: u64) -> u64;
 
     fn coin(&mut self) -> bool {
@@ -17,10 +17,11 @@ pub(super) trait Chance {
     }
 
     fn pick<T: Copy, const N: usize>(&mut self, all: [T; N]) -> T {
-        self.one_of(&all).expect("there is a choice")
+        self.one_of(&all).expect("the array is not empty")
     }
 
-    /// A range of times as a scenario writes it, whose upper end is drawn as by [`Self::doubling`], in milliseconds.
+    /// Returns a random duration range such as `50ms..100ms`. The upper bound comes from [`Self::log_uniform`], in
+    /// milliseconds. The lower bound is half of it.
     fn times(&mut self, least: u64, most: u64) -> String {
         let upper = self.doubling(least, most);
         format!("{}ms..{upper}ms", upper / 2)

@@ -1,6 +1,6 @@
-//! Which faults a seed has, how many, on whom, when, how long; and in which weather.
+//! Generates a seed's faults (kinds, number, targets and times) and its baseline network and disk behavior.
 //!
-//! All of it in whole numbers (milliseconds, thousandths), so that every machine draws the same.
+//! All values are integers (milliseconds, thousandths), so results are identical on every platform.
 
 use std::{ops::Range, time::Duration};
 
@@ -18,33 +18,33 @@ use super::{
 };
 use crate::Scenario;
 
-/// The generator's stream, so that the swarm's draws are independent of every other use of the seed.
+/// The RNG stream for the swarm, which makes it independent of other uses of the seed.
 const STREAM: u128 = 0x7377_6172_6d69_6e67;
-/// Before synced data is taken from a node, so long nothing else is wrong, in milliseconds: all other replicas have
-/// then what was committed.
+/// The fault-free time before a node loses synced data, in milliseconds. It lets all other replicas receive the
+/// committed entries.
 const CALM_BEFORE: u64 = 4_000;
-/// And so long after the node is back, in milliseconds: it has then what the others have.
+/// The fault-free time after a node returns from data loss, in milliseconds. It lets the node catch up.
 const CALM_AFTER: u64 = 6_000;
-/// From the first of the steps that take synced data to the return of the node, in milliseconds.
+/// The time from the first step of a data loss until the node is back, in milliseconds.
 const LOSS_LASTS: u64 = 9_000;
-/// Of so many faults that are seldom idle, one does something.
+/// With this many usually effective faults, at least one is assumed to have an effect.
 const SELDOM_IDLE_MIN: usize = 3;
-/// How often a fault that would break a calm is drawn again before it is left out.
+/// The number of attempts to find a valid time for a fault before it is omitted.
 const TRIES: u32 = 20;
 
-/// A step, concrete but for roles.
+/// A generated step. Everything is fixed except role targets such as `leader:Q`.
 #[derive(Clone)]
 pub(super) struct DrawnStep {
-    /// All times in milliseconds.
+    /// The start time. All times are in milliseconds.
     pub(super) at: u64,
     pub(super) lasts: Option<u64>,
-    /// What it waits for; `at` then counts from there.
+    /// The event that triggers the step. If set, `at` is the delay after the event.
     pub(super) when: Option<String>,
     pub(super) kind: &'static str,
     pub(super) action: Value,
 }
 
-/// Network and disks while nothing is wrong with them: times in microseconds, shares in thousandths.
+/// Network and disk behavior when no fault is active. Times are in microseconds, and probabilities in thousandths.
 pub(super) struct Weather {
     pub(super) latency: Range<u64>,
     pub(super) loss: u64,
@@ -53,9 +53,9 @@ pub(super) struct Weather {
 }
 
 pub(super) struct Drawn {
-    /// How many nodes begin the cluster, if it grows to what the file says.
+    /// The initial cluster size, if the cluster starts small and grows during the run.
     pub(super) founders: Option<u64>,
-    /// In order of time.
+    /// The steps, sorted by start time.
     pub(super) steps: Vec<DrawnStep>,
     pub(super) weather: Option<Weather>,
     /// How many spares the steps need.
@@ -86,7 +86,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Drawn {
     Drawn { founders, steps, weather, spares: draw.members.last() - nodes }
 }
 
-/// Why no seed draws any fault, if none can.
+/// Returns the reason why no seed can generate a fault, or `None` if faults are possible.
 pub(super) fn nothing(scenario: &Scenario, swarm: &Swarm) -> Option<&'static str> {
     let fitting: Vec<Kind> = swarm.faults.iter().copied().filter(|kind| kind.fits(scenario, swarm)).collect();
     let room = has_room(scenario, swarm, 0);
@@ -95,28 +95,29 @@ pub(super) fn nothing(scenario: &Scenario, swarm: &Swarm) -> Option<&'static str
     }
     Some(match fitting.is_empty() {
         true if swarm.faults.iter().all(|kind| kind.loses_data()) => {
-            "synced data is only taken where every queue has three voters or more: name another fault, or raise \
+            "data-loss faults require at least three voters in every queue: name another fault, or raise \
              `group-size`"
         }
-        true => "none of them fits this cluster, its queues and its clients: name another fault",
+        true => "none of the selected faults applies to this cluster, its queues and its clients: name another fault",
         false if has_own_steps(scenario, swarm) => {
-            "synced data is only taken in a calm, which a timeline of one's own does not keep: name another fault, or \
+            "data-loss faults need a fault-free period, which `[timeline]` steps could interrupt: name another fault, or \
              leave the timeline out"
         }
         false => {
-            "synced data is only taken in a calm, for which a run must last 19 s or more: name another fault, or raise \
+            "data-loss faults need a fault-free period, so the run must last 19 s or more: name another fault, or raise \
              `duration`"
         }
     })
 }
 
-/// Whether there is time for a loss of synced data and the calm around it. Own steps keep no calm.
+/// Returns whether the run has time for a data loss and the fault-free periods around it. Always `false` if the file's
+/// steps are kept, because they could fall into those periods.
 fn has_room(scenario: &Scenario, swarm: &Swarm, grown: u64) -> bool {
     let load = millis(scenario.run.duration);
     grown + CALM_BEFORE + LOSS_LASTS + CALM_AFTER <= load && !has_own_steps(scenario, swarm)
 }
 
-/// Whether there are publishers, and none of them works through the whole load.
+/// Returns whether there are publishers and none of them publishes for the whole load.
 fn rests(scenario: &Scenario) -> bool {
     let publishers = &scenario.publishers;
     !publishers.is_empty()
@@ -128,20 +129,20 @@ pub(super) fn has_own_steps(scenario: &Scenario, swarm: &Swarm) -> bool {
 }
 
 struct Draw<'a> {
-    /// As the cluster begins.
+    /// The scenario with the initial cluster size, before any growth.
     scenario: &'a Scenario,
-    /// As the file has it.
+    /// The scenario as written in the file.
     whole: &'a Scenario,
     swarm: &'a Swarm,
     rng: Pcg64,
     members: Members,
-    /// Whom a step can name: the nodes that are there when it begins.
+    /// The possible targets of the current step: the nodes that have joined by its start.
     nodes: Vec<NodeId>,
-    /// When all members have their places, in milliseconds; faults come later.
+    /// The time at which cluster growth is complete, in milliseconds. Faults start after it.
     grown: u64,
 }
 
-/// Faults of any kind but those that need a calm or change the members, for those who choose the time themselves.
+/// Generates individual faults at times that the caller chooses. Excludes data loss and membership changes.
 pub(super) struct SingleFaults<'a> {
     draw: Draw<'a>,
     kinds: Vec<Kind>,
@@ -161,7 +162,7 @@ impl<'a> SingleFaults<'a> {
         self.draw.rng.one_of(&self.kinds).map(|kind| self.draw.fault_at(kind, at, lasts, load)).unwrap_or_default()
     }
 
-    /// One that always has an effect, if the swarm may draw such a kind.
+    /// Generates a fault that always has an effect, if the swarm allows such a kind. Otherwise generates any fault.
     pub(super) fn surest(&mut self, at: u64) -> Vec<DrawnStep> {
         if self.kinds.iter().any(|kind| kind.never_idle()) {
             self.kinds.retain(|kind| kind.never_idle());
@@ -184,7 +185,8 @@ impl Draw<'_> {
 
     fn timeline(&mut self) -> Vec<DrawnStep> {
         let load = millis(self.scenario.run.duration);
-        // What names the roles of a queue knows the queue as it began.
+        // Role targets are validated against the queue's initial voters, so test these kinds against the initial
+        // cluster.
         let fits = |kind: &&Kind| {
             let roles = matches!(kind, Kind::TransferLeader | Kind::Shrink);
             kind.fits(if roles { self.scenario } else { self.whole }, self.swarm)
@@ -198,11 +200,11 @@ impl Draw<'_> {
         }
         let mut steps = Vec::new();
         let mut losses: Vec<Kind> = on.extract_if(.., |kind| kind.loses_data()).collect();
-        // A calm is time without anything else.
+        // Data loss needs a long period without other faults, so skip it in two thirds of the seeds.
         if !on.is_empty() && self.rng.random_range(0..3) > 0 {
             losses.clear();
         }
-        // A queue with fewer voters may not be able to do without one.
+        // Do not combine data loss with membership changes. A queue with fewer voters may not tolerate losing one.
         on.retain(|kind| losses.is_empty() || !kind.changes_members());
         let calm = self.rng.one_of(&losses).map(|kind| {
             let from = self.rng.random_range(self.grown + CALM_BEFORE..=load - LOSS_LASTS - CALM_AFTER);
@@ -213,19 +215,19 @@ impl Draw<'_> {
         let (quarters, per_minute) = (self.rng.random_range(25..=100u64), self.swarm.intensity);
         let count = per_minute * quarters as f64 / 100.0 * load as f64 / 60_000.0;
         let mut kinds: Vec<Kind> = (0..(count as u64).clamp(2, 1_000)).map_while(|_| self.rng.one_of(&on)).collect();
-        // Who is there must be known before anything can happen to them.
+        // Generate membership changes first, because they determine which nodes other faults can target.
         for kind in kinds.extract_if(.., |kind| kind.changes_cluster()) {
             let change = (0..TRIES).find_map(|_| self.change_of_cluster(kind, load));
             steps.extend(change.into_iter().flatten());
         }
-        // A run in which nothing happens shows nothing. A link may be quiet just then, but hardly all of several.
+        // At least one fault must have an effect. A single fault may hit an idle link, but several rarely all do.
         let seldom_idle = kinds.iter().filter(|kind| !kind.often_idle()).count();
         let sure = kinds.iter().any(|kind| kind.never_idle()) || seldom_idle >= SELDOM_IDLE_MIN;
         let never_idle: Vec<Kind> = possible.iter().copied().filter(|kind| kind.never_idle()).collect();
         if calm.is_none() && !sure {
             kinds.extend(self.rng.one_of(&never_idle));
         }
-        // Where the load rests for a while, all of several may be idle, too.
+        // If publishers are idle for part of the run, even several faults may all have no effect.
         let may_all_miss = calm.is_none() && rests(self.whole) && !kinds.iter().any(|kind| kind.never_idle());
         for kind in kinds {
             let broken = |fault: &[DrawnStep]| {
@@ -243,8 +245,8 @@ impl Draw<'_> {
         steps
     }
 
-    /// Takes synced data from one node, and leaves it whole. Rot and misdirected writes are found at the next start; a
-    /// node that refuses to go on with what it found gets an empty disk, as an operator would give it.
+    /// Generates steps that destroy synced data on one node and then repair the node. Corruption is detected at the
+    /// next start. The node may then refuse to run, so its disk is wiped, as an operator would do.
     fn data_loss(&mut self, kind: Kind, from: u64) -> Vec<DrawnStep> {
         let node = self.named();
         let of = |node: &str| table([("node", node.into())]);
@@ -267,11 +269,11 @@ impl Draw<'_> {
             _ if self.rng.coin() => Kind::Kill,
             _ => Kind::PowerLoss,
         };
-        // The others have a leader before the node is back, whatever it has forgotten.
+        // Keep the node down until the other nodes have a leader, regardless of which data it lost.
         vec![begins, step(crash, found, Some(3_000), of(&node)), wipe(found + 3_500, 1_000)]
     }
 
-    /// One fault, in more than one step if it needs somebody to clear up after it.
+    /// Generates one fault at a random time, with any steps that are needed to recover from it.
     fn fault(&mut self, kind: Kind, load: u64) -> Vec<DrawnStep> {
         let at = self.rng.random_range(self.grown..load * 19 / 20);
         self.nodes = self.members.seen(at);
@@ -316,7 +318,7 @@ impl Draw<'_> {
             Kind::RollingRestart => {
                 let (down, pause) = (self.rng.doubling(100, 2_000), self.rng.doubling(100, 3_000));
                 let whom = [("node", "all".into()), ("down", time(down).into()), ("pause", time(pause).into())];
-                // Not drawn, so that the rest of the timeline stays what it was.
+                // Derived from `down` instead of the RNG, so that existing seeds keep the rest of their timeline.
                 let how = (down % 2 == 0).then_some(("how", "stop".into()));
                 let mut rolling = step(kind, at, None, table(whom.into_iter().chain(how)));
                 rolling.lasts = Some((down + pause) * self.nodes.len() as u64);
@@ -342,7 +344,7 @@ impl Draw<'_> {
             }
             Kind::ClockDrift => {
                 let thousandths = match self.rng.random_range(200..=3_000) {
-                    // A clock at this rate is right, and no scenario may say so.
+                    // A rate of exactly 1 means no drift, which validation rejects.
                     1_000 => 1_001,
                     other => other,
                 };
@@ -364,20 +366,21 @@ impl Draw<'_> {
             }
             Kind::ChannelClose => {
                 let every = time(self.rng.doubling(100, 3_000));
-                // What breaks off takes the connection with it: churn does that too.
+                // `half` is less frequent because it closes the connection, which `churn` already covers.
                 let how = ["clean", "clean", "error", "error", "half"][self.rng.random_range(0..5)];
                 until(self.of_publisher([("every", every.into()), ("how", how.into())]))
             }
             Kind::IgnoreFlow => until(self.of_publisher([])),
             Kind::TransferLeader | Kind::Grow | Kind::Shrink => vec![step(kind, at, None, self.admin_action(kind))],
             Kind::Wipe | Kind::BitRot | Kind::Misdirect | Kind::LoseFile | Kind::BackUp | Kind::Restore => {
-                unreachable!("drawn apart, in a calm")
+                unreachable!("data-loss faults are generated separately")
             }
-            Kind::AddMember | Kind::RemoveMember => unreachable!("drawn before"),
+            Kind::AddMember | Kind::RemoveMember => unreachable!("membership changes are generated earlier"),
         }
     }
 
-    /// Somebody joins or leaves, or both; `None` if that cannot be at the time that was drawn.
+    /// Generates steps that add, remove or replace a node. Returns `None` if that is impossible at the randomly chosen
+    /// time.
     fn change_of_cluster(&mut self, kind: Kind, load: u64) -> Option<Vec<DrawnStep>> {
         let latest = load * 19 / 20;
         let at = self.rng.random_range(self.grown..latest);
@@ -388,7 +391,7 @@ impl Draw<'_> {
         if self.members.can_leave(at) {
             return Some(vec![self.removal(at)]);
         }
-        // Another takes the place, first.
+        // The cluster is too small to shrink, so add a replacement node first.
         let leaves = (at + self.rng.doubling(500, 8_000)).min(latest);
         let may_join = self.swarm.faults.contains(&Kind::AddMember);
         if !may_join || !self.members.can_be_replaced(at, leaves) {
@@ -404,25 +407,25 @@ impl Draw<'_> {
         let (whom, node) = match (self.rng.random_range(0..4), role, whom) {
             (0, Some(queue), _) => (None, format!("leader:{queue}")),
             (1, Some(queue), _) => (None, format!("one-follower:{queue}")),
-            (_, _, node) => (node, node.expect("somebody stays").to_string()),
+            (_, _, node) => (node, node.expect("at least one node remains").to_string()),
         };
         self.members.leave(at, whom);
         step(Kind::RemoveMember, at, None, table([("node", node.into())]))
     }
 
-    /// A node that cannot go on with its disk ends; somebody must start it again once the disk is well.
+    /// Generates a disk error and a restart after it ends, because a node exits on a fatal disk error.
     fn disk_error(&mut self, at: u64, lasts: u64, load: u64) -> Vec<DrawnStep> {
         let node = self.named();
         let of = |more: Option<(&'static str, Value)>| table([("node", node.as_str().into())].into_iter().chain(more));
         let what = ["sync", "read", "no-space"][self.rng.random_range(0..3)];
         let mut steps = vec![step(Kind::DiskError, at, Some(lasts), of(Some(("what", what.into()))))];
         if what == "read" {
-            // A log is read at the start only.
+            // The log is read only at startup, so restart the node during the fault.
             steps.push(step(Kind::Kill, at + 1, Some((lasts / 2).max(1)), of(None)));
         }
         let mut restart = step(Kind::Kill, at + lasts + self.rng.doubling(10, 2_000), None, of(None));
         restart.kind = "restart";
-        // At the end of the load every node is started.
+        // A restart after the load is unnecessary, because all nodes are started when the load ends.
         steps.extend((restart.at < load).then_some(restart));
         steps
     }
@@ -442,7 +445,7 @@ impl Draw<'_> {
         }
     }
 
-    /// What an operator is asked to do with a queue.
+    /// Generates the queue and the target node of a leader or voter change.
     fn admin_action(&mut self, kind: Kind) -> InlineTable {
         let queues = &self.scenario.queues;
         let queue = &queues[self.rng.random_range(0..queues.len())];
@@ -452,14 +455,14 @@ impl Draw<'_> {
             (Kind::Shrink, 1) => format!("leader:{queue}"),
             (Kind::Grow, _) => format!("one-learner:{queue}"),
             _ if followers => format!("one-follower:{queue}"),
-            // Whoever has been given a vote.
+            // The queue starts without followers. Pick any node, since it may have become a voter.
             _ => self.named(),
         };
         let whom = if kind == Kind::TransferLeader { "to" } else { "node" };
         table([("queue", queue.into()), (whom, role.into())])
     }
 
-    /// From whom to whom.
+    /// Generates the `from` and `to` keys of a link fault, followed by the keys in `more`.
     fn ends(&mut self, more: impl IntoIterator<Item = (&'static str, Value)>) -> InlineTable {
         let queue = self.queue_with_followers();
         let (from, to): (Value, Value) = match (self.rng.random_range(0..8), queue) {
@@ -477,7 +480,7 @@ impl Draw<'_> {
         table([("from", from), ("to", to)].into_iter().chain(more))
     }
 
-    /// One node or a few, but not all.
+    /// Returns a random target for one or several nodes, but not all.
     fn few(&mut self) -> Value {
         let nodes = self.nodes.len();
         match self.rng.random_range(0..10) {
@@ -491,12 +494,12 @@ impl Draw<'_> {
         }
     }
 
-    /// One node, a few, or all.
+    /// Returns a random target for one, several or all nodes.
     fn any(&mut self) -> Value {
         if self.rng.random_range(0..12) == 0 { "all".into() } else { self.few() }
     }
 
-    /// By role: who that is shows when the step begins.
+    /// Returns a random role target such as `leader:Q`, which is resolved when the step starts.
     fn role(&mut self) -> Value {
         let queues = &self.scenario.queues;
         let queue = &queues[self.rng.random_range(0..queues.len())];
@@ -518,7 +521,7 @@ impl Draw<'_> {
         self.nodes[self.rng.random_range(0..self.nodes.len())].to_string()
     }
 
-    /// All nodes, in any order.
+    /// Returns the names of all nodes in random order.
     fn shuffled(&mut self) -> Vec<String> {
         let mut left = self.nodes.clone();
         let mut names = Vec::new();

@@ -1,8 +1,7 @@
-//! Clusters that begin smaller than the file says, and grow to that size and beyond while they are used.
+//! Generates clusters that start small and grow under load, to the configured size or beyond.
 //!
-//! One founder or more begin; the others are asked in one after the other, and then each queue gets the voters that it
-//! would have had. What a cluster of many founders never shows is what happens when its founders are few and fail
-//! later.
+//! Nodes join one at a time, and then each queue grows to its configured number of voters. This tests the later failure
+//! of a small set of initial members, which a cluster that starts at full size never exercises.
 
 use std::time::Duration;
 
@@ -17,29 +16,29 @@ use super::{
 };
 use crate::{SPARES_MAX, Scenario};
 
-/// The generator's stream.
+/// The RNG stream for cluster growth.
 const STREAM: u128 = 0x6772_6f77_7468_2121;
-/// When the first node is asked in, in milliseconds; and from one change to the next.
+/// The time at which the first node is added, in milliseconds.
 const BEGINS: u64 = 500;
 const PACE: std::ops::Range<u64> = 400..1_200;
-/// What is left of the load when all have their places.
+/// The minimum load time that must remain after growth is complete.
 const REST: Duration = Duration::from_secs(5);
 
-/// The steps without which no cluster grows.
+/// The fault kinds that must be enabled for the cluster to grow.
 pub(super) const TAKES: [Kind; 2] = [Kind::AddMember, Kind::Grow];
 
-/// How a cluster gets its members.
+/// A schedule for growing a cluster.
 pub(super) struct Growth {
-    /// The scenario as its founders begin it.
+    /// The scenario with the initial cluster size and queue group sizes.
     pub(super) begun: Scenario,
     pub(super) steps: Vec<DrawnStep>,
-    /// When the new ones are asked in, and when all is done if nothing delays it, in milliseconds.
+    /// The time at which each new node is added, in milliseconds. `done` is the expected end of the growth.
     pub(super) joins: Vec<u64>,
     pub(super) done: u64,
 }
 
-/// Lets one seed in three begin with fewer nodes, if the swarm may change the cluster and the queues. Steps of the
-/// file's own know nothing of it.
+/// Generates a growth schedule for one seed in three, if the swarm may add members and voters. Returns `None` if the
+/// file's steps are kept, because they assume the full cluster.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Option<Growth> {
     let mut rng = Pcg64::new(u128::from(seed), STREAM);
     let may = swarm.growth && TAKES.iter().all(|kind| swarm.faults.contains(kind));
@@ -62,7 +61,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Option<Grow
     for (index, queue) in scenario.queues.iter().enumerate() {
         let begun = &mut growth.begun.queues[index];
         begun.group_size = queue.group_size.min(founders);
-        // Whoever founded the queue votes; which of the others do is drawn.
+        // The initial nodes are already voters. Choose the remaining voters at random from the new nodes.
         let mut others: Vec<NodeId> = (1..=members).map(NodeId).collect();
         for _ in begun.group_size..queue.group_size {
             let node = others.remove(rng.random_range(founders as usize..others.len()));

@@ -1,16 +1,16 @@
-//! The kinds of fault that a swarm draws, and which of them a scenario has room for.
+//! The fault kinds that a swarm can generate, and their preconditions.
 
 use warren_platform::NodeId;
 
 use super::Swarm;
 use crate::{Action, AdminAction, ClientKind, SPARES_MAX, Scenario};
 
-/// With fewer members a cluster cannot do without one.
+/// The smallest cluster that tolerates the loss of one member.
 pub(super) const MEMBERS_MIN: u64 = 3;
 
 macro_rules! kinds {
     ($($kind:ident $name:literal,)+) => {
-        /// A kind of fault that can be drawn; each is an action of the timeline.
+        /// A fault kind that the swarm can generate. Each corresponds to a timeline action.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind {
             $($kind,)+
@@ -74,39 +74,41 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Whether it often finds nothing to do: a queue that has grown already, a clock that nobody reads.
+    /// Returns whether this kind often has no effect, such as growing a full-size queue or changing a clock that is not
+    /// read.
     pub(super) fn often_idle(self) -> bool {
         let clock = matches!(self, Self::ClockJump | Self::ClockDrift | Self::ClockFreeze);
         let admin_action = matches!(self, Self::TransferLeader) || self.changes_members();
         clock || admin_action || matches!(self, Self::SlowConsumer | Self::DiskError | Self::IgnoreFlow)
     }
 
-    /// Whether it always does something, whenever and to whomever.
+    /// Returns whether this kind has an effect regardless of its time and target.
     pub(super) fn never_idle(self) -> bool {
         matches!(self, Self::Kill | Self::PowerLoss | Self::RollingRestart)
     }
 
-    /// Whether it takes from a node what the node had synced.
+    /// Returns whether this kind destroys synced data on a node.
     pub(super) fn loses_data(self) -> bool {
         matches!(self, Self::Wipe | Self::BitRot | Self::Misdirect) || self.is_opt_in()
     }
 
-    /// Whether it is drawn only if `faults` names it. A larger default set would change what stored seeds draw.
+    /// Returns whether this kind is generated only if `faults` lists it. A larger default set would change the
+    /// timelines of stored seeds.
     pub(super) fn is_opt_in(self) -> bool {
         matches!(self, Self::LoseFile | Self::BackUp | Self::Restore)
     }
 
-    /// Whether it changes how many voters a queue has, and with it what the queue can do without.
+    /// Returns whether this kind changes a queue's number of voters, and thus its fault tolerance.
     pub(super) fn changes_members(self) -> bool {
         matches!(self, Self::Grow | Self::Shrink) || self.changes_cluster()
     }
 
-    /// Whether it changes who belongs to the cluster.
+    /// Returns whether this kind changes the cluster membership.
     pub(super) fn changes_cluster(self) -> bool {
         matches!(self, Self::AddMember | Self::RemoveMember)
     }
 
-    /// Whether the scenario has what it takes.
+    /// Returns whether the scenario has the nodes, queues and clients that this kind needs.
     pub(super) fn fits(self, scenario: &Scenario, swarm: &Swarm) -> bool {
         let nodes = scenario.cluster.nodes;
         let clients = !groups(scenario).is_empty();
@@ -127,27 +129,28 @@ impl Kind {
             Self::Grow => nodes > 1,
             Self::TransferLeader | Self::Shrink => scenario.queues.iter().any(|queue| queue.group_size > 1),
             Self::AddMember => !free_spares(scenario, swarm).is_empty(),
-            // Out of a small cluster nobody goes before another has come. Whom own steps remove nobody has counted.
+            // A cluster of minimum size needs a replacement before a removal. Removals in the file's steps are not
+            // tracked, so they rule out generated removals.
             Self::RemoveMember => {
                 let replaced = swarm.faults.contains(&Self::AddMember) && Self::AddMember.fits(scenario, swarm);
                 (nodes > MEMBERS_MIN || nodes == MEMBERS_MIN && replaced)
                     && !keeps(scenario, swarm, AdminAction::RemoveMember)
             }
-            // Every group can do without one voter.
+            // Every queue must tolerate the loss of one voter.
             _ if self.loses_data() => scenario.queues.iter().all(|queue| queue.group_size > 2),
             _ => true,
         }
     }
 }
 
-/// The numbers with which drawn steps may let nodes join: each once, and none that the scenario's own steps use.
+/// Returns the node ids that generated steps may add. Excludes spares that the file's steps may use.
 pub(super) fn free_spares(scenario: &Scenario, swarm: &Swarm) -> Vec<NodeId> {
     let cluster = scenario.cluster;
     let used = if keeps(scenario, swarm, AdminAction::AddMember) { cluster.spares } else { 0 };
     (cluster.nodes + used + 1..=cluster.nodes + SPARES_MAX).map(NodeId).collect()
 }
 
-/// Whether the scenario's own steps stay, with a request of an operator's among them.
+/// Returns whether the file's steps are kept and include the action `wanted`.
 fn keeps(scenario: &Scenario, swarm: &Swarm, wanted: AdminAction) -> bool {
     let sends = |action: &Action<_>| matches!(action, Action::Operate { admin_action, .. } if *admin_action == wanted);
     swarm.keeps && scenario.steps.iter().any(|step| sends(&step.action))

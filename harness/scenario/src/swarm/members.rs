@@ -1,41 +1,40 @@
-//! Who belongs to the cluster over the course of a drawn timeline.
+//! Tracks cluster membership over a generated timeline.
 //!
-//! A node that joins has a number of its own, and so has everyone who was ever removed: no number comes back. A cluster
-//! never shrinks below three members, as far as the order of the steps tells. Whether a node really has joined by the
-//! time another leaves, only the run tells; so at least two of those that began the cluster stay, whatever comes of it.
+//! Node ids are never reused. In step order, the cluster never shrinks below three members. In the actual run a join
+//! may not have completed before a removal, so at least two initial members always remain.
 
 use warren_platform::NodeId;
 
 use super::kind::MEMBERS_MIN;
 
-/// So many of the nodes that begin the cluster stay in it.
+/// The minimum number of initial members that are never removed.
 const FOUNDERS_MIN: u64 = 2;
 
-/// Changes of the cluster that have been drawn so far. All times in milliseconds.
+/// The membership changes generated so far. All times are in milliseconds.
 pub(super) struct Members {
     founders: u64,
-    /// Numbers that nobody has had, the next one last.
+    /// Unused node ids. The next id to use is last.
     free: Vec<NodeId>,
-    /// When each new node is asked for.
+    /// The time and node of each `add-member` step.
     joins: Vec<(u64, NodeId)>,
-    /// When somebody is removed, and who, if the step names a node and not a role.
+    /// The time and node of each `remove-member` step. The node is `None` if the step targets a role.
     leaves: Vec<(u64, Option<NodeId>)>,
 }
 
 impl Members {
-    /// `free`: the numbers of nodes that may join.
+    /// Creates a tracker. `free` lists the ids of the nodes that may join.
     pub(super) fn new(founders: u64, free: Vec<NodeId>) -> Self {
         Self { founders, free: free.into_iter().rev().collect(), joins: Vec::new(), leaves: Vec::new() }
     }
 
-    /// Lets a node join; `None` if all have.
+    /// Records a join at `at` and returns the new node. Returns `None` if no spare is left.
     pub(super) fn join(&mut self, at: u64) -> Option<NodeId> {
         let node = self.free.pop()?;
         self.joins.push((at, node));
         Some(node)
     }
 
-    /// Whether somebody may leave then, with all those who leave before and after.
+    /// Returns whether a removal at `at` leaves enough members, given all earlier and later removals.
     pub(super) fn can_leave(&self, at: u64) -> bool {
         let mut leaves: Vec<u64> = self.leaves.iter().map(|(at, _)| *at).chain([at]).collect();
         leaves.sort_unstable();
@@ -43,7 +42,7 @@ impl Members {
         leaves.len() as u64 + FOUNDERS_MIN <= self.founders && (1..).zip(&leaves).all(enough)
     }
 
-    /// Whether somebody may leave at `at` if another joins at `before`.
+    /// Returns whether a node can be removed at `at` if another node joins at `before`.
     pub(super) fn can_be_replaced(&mut self, before: u64, at: u64) -> bool {
         let Some(node) = self.free.last() else { return false };
         self.joins.push((before, *node));
@@ -56,20 +55,20 @@ impl Members {
         self.leaves.push((at, node));
     }
 
-    /// Who has been asked in by then, and those that began the cluster; those too that are gone again.
+    /// Returns the initial members and the nodes added before `at`, including nodes that were removed since.
     pub(super) fn seen(&self, at: u64) -> Vec<NodeId> {
         let joined = self.joins.iter().filter(|(joins, _)| *joins < at).map(|(_, node)| *node);
         (1..=self.founders).map(NodeId).chain(joined).collect()
     }
 
-    /// Those of them that no step removes by name.
+    /// Returns the nodes known at `at` that no step removes by name.
     pub(super) fn stay(&self, at: u64) -> Vec<NodeId> {
         let mut nodes = self.seen(at);
         nodes.retain(|node| self.leaves.iter().all(|(_, left)| *left != Some(*node)));
         nodes
     }
 
-    /// The highest number that is in use.
+    /// Returns the highest node id in use.
     pub(super) fn last(&self) -> u64 {
         self.joins.iter().map(|(_, node)| node.0).max().unwrap_or(self.founders)
     }

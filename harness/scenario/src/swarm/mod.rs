@@ -1,20 +1,19 @@
-//! Faults that nobody wrote down: drawn from the seed, and written down before the run begins.
+//! Generates random faults from the seed before the run starts.
 //!
-//! As in swarm testing (Groce et al., ISSTA 2012), each seed has a random subset of the kinds of fault at its disposal:
-//! a run with everything on at once hides what two kinds of fault do when the others are silent. How many there are, on
-//! whom, when and for how long is drawn as well, and so are the weather of network and disks and how clients behave.
+//! As in swarm testing (Groce et al., ISSTA 2012), each seed enables a random subset of the fault kinds. Enabling all
+//! kinds at once would hide interactions that appear only when the other kinds are absent. The number, targets and
+//! times of faults are random too, as are network, disk and client behavior.
 //!
-//! What is drawn is text: the scenario's own file with concrete steps in it and without `[swarm]`. That text is parsed
-//! and run as any other, so a run can be had again without this generator, and nothing is drawn that a person could not
-//! write. ([`draw`] decides, [`text`] writes.)
+//! The output is a scenario file with concrete steps and without `[swarm]`. It is parsed and run like any other file. A
+//! run can therefore be repeated without this generator, and contains nothing that a user could not write. [`draw`]
+//! makes the choices and [`text`] writes them.
 //!
-//! Drawn timelines are legal: whatever they do, a correct broker survives. Everything that goes down comes back, if
-//! only at the end of the load. Who was removed from the cluster stays away for ever; [`members`] sees to it that
-//! enough are left. Synced data is taken from one node of a run at most, in a calm of its own and with nobody's vote
-//! changed: while a replica that has forgotten what it promised is not yet made whole, one more failure could lose what
-//! was confirmed, whatever the broker does.
+//! A correct broker survives every generated timeline. Stopped nodes restart by the end of the load. Removed nodes
+//! never return, and [`members`] ensures that enough remain. At most one node per run loses synced data, during an
+//! otherwise fault-free period and without voter changes. Until that replica has caught up, one more failure could lose
+//! confirmed messages on any broker.
 //!
-//! With [`combinations`], a seed draws whole workloads, and faults that build on each other.
+//! With [`combinations`], a seed also generates whole workloads and sequences of related faults.
 
 mod chance;
 mod clients;
@@ -31,29 +30,29 @@ pub use kind::Kind;
 
 use super::{Scenario, Spread, check::Checker, file::SwarmTable, trigger::span, values::Field};
 
-/// What may be drawn.
+/// The settings for random fault generation.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Swarm {
-    /// Kinds of fault that seeds may have at their disposal; at least one.
+    /// The fault kinds that seeds choose from. Never empty.
     pub faults: BTreeSet<Kind>,
-    /// The most faults per virtual minute. Each seed has a number of its own, from a quarter of it up.
+    /// The maximum number of faults per virtual minute. Each seed uses 25% to 100% of this rate.
     pub intensity: f64,
-    /// How long faults last, short ones as often as long ones on a scale of doublings.
+    /// The range of fault durations, sampled on a logarithmic scale.
     pub lasts: Spread<Duration>,
-    /// Whether the weather of network and disks is drawn.
+    /// Whether to randomize the baseline network and disk behavior.
     pub weather: bool,
-    /// Whether how clients behave is drawn, where the file does not say it.
+    /// Whether to randomize the client options that the file leaves unset.
     pub clients: bool,
-    /// Whether some seeds begin with fewer nodes, and grow.
+    /// Whether some seeds start with a smaller cluster and add nodes during the run.
     pub growth: bool,
-    /// Whether each seed draws further queues with their clients, and faults in sequences.
+    /// Whether each seed also generates extra queues with clients, and sequences of related faults.
     pub combinations: bool,
-    /// Whether the scenario's own timeline, thresholds and "sometimes" stay.
+    /// Whether to keep the file's timeline, `thresholds` and `sometimes` conditions.
     pub keeps: bool,
 }
 
 impl Default for Swarm {
-    /// For any scenario: whatever its timeline is for, the swarm is for something else.
+    /// Returns the settings for `--swarm`, which suit any scenario. They discard the scenario's own timeline.
     fn default() -> Self {
         let millis = Duration::from_millis;
         Self {
@@ -70,8 +69,8 @@ impl Default for Swarm {
 }
 
 impl Scenario {
-    /// The scenario that the swarm draws for `seed`: concrete steps, no chance left but what draws targets by role.
-    /// Itself, if it has no swarm.
+    /// Returns the scenario with concrete steps generated from `seed`. Only role targets remain unresolved. A scenario
+    /// without a swarm is returned unchanged.
     #[must_use]
     pub fn drawn_by_swarm(self, seed: u64) -> Self {
         let Some(swarm) = &self.swarm else { return self };
@@ -84,7 +83,7 @@ impl Scenario {
             };
             Self::parse(&self.path, &text).map_err(|problems| (problems, text))
         };
-        // The few nodes that a cluster may begin with can be too few for where the scenario has its clients.
+        // A smaller initial cluster can make the clients' `node` targets invalid. In that case, retry without growth.
         let drawn = match concrete(swarm) {
             Err(_) if swarm.growth => concrete(&Swarm { growth: false, ..swarm.clone() }),
             drawn => drawn,
@@ -95,32 +94,47 @@ impl Scenario {
         concrete
     }
 
-    /// Lets every seed draw its faults, if the file does not say so already.
+    /// Enables random fault generation with default settings, unless the file has a `[swarm]` table.
     pub fn let_swarm(&mut self) {
         self.swarm.get_or_insert_default();
     }
 }
 
 impl Swarm {
-    /// Whether the scenario's own steps stay.
+    /// Returns whether the file's own steps are kept.
     pub fn keeps(&self) -> bool {
         self.keeps
     }
 }
 
 impl Checker<'_> {
-    /// Reports a swarm that can draw nothing in this scenario, whatever the seed.
+    /// Reports swarm settings that conflict with the scenario or cannot generate a fault for any seed.
     pub(super) fn swarm_draws(&mut self, field: &Field<SwarmTable>, scenario: &Scenario) {
         let (Field(Some(at)), Some(swarm), true) = (field, &scenario.swarm, self.problems.is_empty()) else { return };
         if swarm.combinations && scenario.run.duration < combinations::LOAD_MIN {
             let help = format!("write `duration = \"{}s\"` or more", combinations::LOAD_MIN.as_secs());
-            self.problems.add(&at.span, "the load is too short for combinations", "they need time", Some(help));
+            self.problems.add(
+                &at.span,
+                "the load is too short for combinations",
+                "the fault sequences do not fit",
+                Some(help),
+            );
         } else if swarm.combinations && !scenario.expect.thresholds.is_empty() {
             let (label, help) =
-                ("its drawn queues and outages would cross them", "take `thresholds` out of `[expect]`");
-            self.problems.add(&at.span, "combinations do not go with thresholds", label, Some(help.to_owned()));
+                ("the generated queues and outages would exceed the thresholds", "take `thresholds` out of `[expect]`");
+            self.problems.add(
+                &at.span,
+                "`combinations` cannot be used with `thresholds`",
+                label,
+                Some(help.to_owned()),
+            );
         } else if let Some(why) = draw::nothing(scenario, swarm) {
-            self.problems.add(&at.span, "this swarm can draw no fault", "nothing here", Some(why.to_owned()));
+            self.problems.add(
+                &at.span,
+                "this swarm cannot generate any fault",
+                "no usable fault kind",
+                Some(why.to_owned()),
+            );
         }
     }
 
@@ -132,7 +146,7 @@ impl Checker<'_> {
             for (key, span) in spans.into_iter().chain([("clients", span(clients)), ("growth", span(growth))]) {
                 let Some(span) = span else { continue };
                 let help = Some(format!("leave `{key}` or `combinations` out"));
-                self.problems.add(span, format!("`{key}` has no effect"), "combinations draw that themselves", help);
+                self.problems.add(span, format!("`{key}` has no effect"), "overridden by `combinations`", help);
             }
         }
         let usual = Swarm::default();
@@ -146,13 +160,13 @@ impl Checker<'_> {
         let shortest = Duration::from_millis(1);
         let lasts = self.times(lasts, usual.lasts, (shortest, Duration::from_secs(3_600)));
         if kinds.is_empty() && !self.problems.any_within(&at.span) {
-            let help = "name some under `faults`, or leave it out for all".to_owned();
-            self.problems.add(&at.span, "no fault is left to draw", "nothing here", Some(help));
+            let help = "list a kind under `faults` that is not under `without`, or remove both keys".to_owned();
+            self.problems.add(&at.span, "all fault kinds are excluded", "no usable fault kind", Some(help));
         }
         let grows = growth::TAKES.iter().all(|kind| kinds.contains(kind));
         if let Some(span) = span(growth).filter(|_| growth.or(false) && !grows && !combinations.or(false)) {
             let help = "allow `add-member` and `grow` among the faults, or leave `growth` out".to_owned();
-            self.problems.add(span, "`growth` has no effect", "no node may join and get a vote", Some(help));
+            self.problems.add(span, "`growth` has no effect", "`add-member` or `grow` is excluded", Some(help));
         }
         Some(Swarm {
             faults: kinds,

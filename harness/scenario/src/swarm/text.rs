@@ -1,4 +1,4 @@
-//! The scenario's file with what was drawn in it.
+//! Writes the generated steps and settings into the scenario text.
 
 use toml_edit::{Array, DocumentMut, InlineTable, Item, Table, Value};
 
@@ -8,7 +8,8 @@ use super::{
 };
 use crate::Scenario;
 
-/// The text of a scenario that needs no swarm, with the user's comments and everything else that is not drawn.
+/// Returns the scenario text with the generated values and without `[swarm]`. Comments and all other settings are
+/// preserved.
 pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn) -> String {
     let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
     file.remove("swarm");
@@ -17,7 +18,7 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
     if swarm.clients {
         clients::draw(scenario, seed).write(&mut file);
     }
-    // What the command line has changed of the file is part of the run.
+    // Write command-line overrides into the file, so that it reproduces the run.
     file["run"]["client"] = scenario.run.client.name().into();
     if let Some(sabotage) = scenario.sabotage {
         file["sabotage"] = sabotage.name().into();
@@ -25,10 +26,10 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
     if let Some(founders) = drawn.founders {
         begin_with(&mut file, founders);
     }
-    // Own spares keep their numbers, whether a step needs them or not.
+    // Keep all spares that the file declares, even unused ones, so that their ids stay valid.
     let spares = drawn.spares.max(scenario.cluster.spares);
     if spares > 0 {
-        let spares = i64::try_from(spares).expect("they are few");
+        let spares = i64::try_from(spares).expect("the node count fits in i64");
         file.entry("cluster").or_insert_with(|| Item::Table(Table::new()))["spares"] = spares.into();
     }
     let seeds = [("from", Value::from(i64::try_from(seed).unwrap_or(i64::MAX))), ("count", 1.into())];
@@ -38,7 +39,7 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
         let latency = format!("{}us..{}us", latency.start, latency.end);
         let net = [("latency", latency.into()), ("loss", share(*loss)), ("duplicate", share(*duplicate))];
         file["run"]["net"] = inline(net);
-        // The size of the disks and of their sectors is no weather.
+        // Replace only the fsync time. Keep the configured disk size and sector size.
         let disk = file["run"]["disk"].or_insert(inline([]));
         disk["sync"] = format!("{}us..{}us", sync.start, sync.end).into();
         disk.as_inline_table_mut().into_iter().for_each(InlineTable::fmt);
@@ -62,9 +63,9 @@ pub(super) fn write(scenario: &Scenario, swarm: &Swarm, seed: u64, drawn: &Drawn
     )
 }
 
-/// Lets so many nodes begin the cluster. A queue can have no more voters then.
+/// Sets the initial cluster size and caps each queue's `group-size` at that size.
 fn begin_with(file: &mut DocumentMut, founders: u64) {
-    let founders = i64::try_from(founders).expect("they are few");
+    let founders = i64::try_from(founders).expect("the node count fits in i64");
     file["cluster"]["nodes"] = founders.into();
     let narrow = |size: Option<i64>| size.filter(|size| *size > founders).map(|_| Value::from(founders));
     match file.get_mut("queues") {
@@ -86,7 +87,7 @@ fn begin_with(file: &mut DocumentMut, founders: u64) {
     }
 }
 
-/// Adds steps to the timeline, after its own or instead of them.
+/// Adds `steps` to the timeline. Existing steps are removed unless `keep` is set.
 fn put_steps(file: &mut DocumentMut, keep: bool, steps: Vec<InlineTable>) {
     let timeline = file.entry("timeline").or_insert_with(|| Item::Table(Table::new()));
     let own = if keep { timeline.get("steps").cloned() } else { None };
@@ -103,7 +104,7 @@ fn put_steps(file: &mut DocumentMut, keep: bool, steps: Vec<InlineTable>) {
     timeline["steps"] = all.into();
 }
 
-/// A list of tables, however it is written.
+/// Converts either TOML syntax for an array of tables to an inline array.
 fn array(item: Item) -> Option<Array> {
     match item {
         Item::ArrayOfTables(tables) => Some(tables.into_array()),
@@ -112,13 +113,13 @@ fn array(item: Item) -> Option<Array> {
     }
 }
 
-/// The step as a scenario has it.
+/// Converts a generated step to an inline TOML table.
 fn told(step: &DrawnStep) -> InlineTable {
     let mut told = InlineTable::new();
     told.extend(step.when.as_deref().map(|event| ("when", event)));
     told.insert(if step.when.is_some() { "delay" } else { "at" }, format!("{}ms", step.at).into());
     told.insert(step.kind, step.action.clone());
-    // What rolls has its own end.
+    // A rolling restart ends by itself and does not accept `for`.
     if let (Some(lasts), false) = (step.lasts, step.kind == "rolling-restart") {
         told.insert("for", format!("{lasts}ms").into());
     }

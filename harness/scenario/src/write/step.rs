@@ -1,4 +1,4 @@
-//! A step of the timeline as its line.
+//! Serializes a timeline step to TOML.
 
 use std::{fmt::Write, time::Duration};
 
@@ -13,7 +13,7 @@ use super::{
 };
 
 impl Scenario {
-    /// A step as a line of the timeline.
+    /// Formats a step as an inline TOML table on one line.
     pub fn step(&self, step: &Step) -> String {
         let mut text = format!("{{ {}, {}", self.begins(step), self.action(&step.action));
         if let Some(lasts) = step.lasts {

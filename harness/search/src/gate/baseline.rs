@@ -1,6 +1,6 @@
-//! What earlier runs measured, in a file. [`super::comparison`] holds later ones against it.
+//! The baseline file, which stores the metrics of earlier runs. [`super::comparison`] compares new runs with it.
 //!
-//! Virtual time has no noise: with the same program, every metric of a seed is the same to the nanosecond.
+//! Virtual time has no noise: on the same build, a seed's metrics are identical to the nanosecond.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,21 +9,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::results::text_hash;
 
-/// The version of [`Baseline`]'s shape.
+/// The format version of [`Baseline`].
 pub const BASELINE_VERSION: u32 = 1;
 
-/// Moves smaller than this are never regressions: one usual tick of virtual time.
+/// A change in a time metric below this value (one default tick of virtual time) is never a regression.
 const SLACK_NS: f64 = 1_000_000.0;
-/// … and one message.
+/// A change in a message count below this value is never a regression.
 const SLACK_MESSAGES: f64 = 1.0;
 
-/// Something measured in every run.
+/// The definition of a metric that baselines store for each run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BaselineMetric {
     pub name: &'static str,
-    /// Nanoseconds; messages if not.
+    /// Whether the unit is nanoseconds. Otherwise the metric is a message count.
     pub is_time: bool,
-    /// Whether more of it is better.
+    /// Whether a higher value is better.
     pub more_is_better: bool,
 }
 
@@ -48,10 +48,10 @@ pub const METRICS: [BaselineMetric; 10] = [
     messages("messages.redelivered", false),
 ];
 
-/// Nanoseconds or messages, by metric.
+/// Metric values by name, in nanoseconds or messages.
 pub(super) type Metrics = BTreeMap<String, u64>;
 
-/// What was measured in a run; what there was nothing of is left out.
+/// Extracts a run's metrics. Metrics without samples are omitted.
 fn measure(record: &RunRecord) -> Metrics {
     let latency = &record.latency;
     let of = |quantiles: Option<Quantiles>, pick: fn(Quantiles) -> u64| quantiles.map(pick);
@@ -71,11 +71,11 @@ fn measure(record: &RunRecord) -> Metrics {
     METRICS.iter().zip(values).filter_map(|(metric, value)| Some((metric.name.to_owned(), value?))).collect()
 }
 
-/// What earlier runs measured.
+/// The saved metrics of earlier runs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Baseline {
     pub version: u32,
-    /// The program that made the runs.
+    /// The Ferret build that produced the runs.
     pub build: String,
     pub runs: Vec<BaselineRun>,
 }
@@ -83,7 +83,7 @@ pub struct Baseline {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BaselineRun {
     pub scenario: String,
-    /// Of the scenario's text: another text is another scenario.
+    /// The hash of the scenario's text. An edited scenario counts as a different scenario.
     pub text_hash: String,
     pub seed: u64,
     pub metrics: Metrics,
@@ -111,33 +111,35 @@ impl Baseline {
         Self { version: BASELINE_VERSION, build: build.to_owned(), runs }
     }
 
-    /// Whether the text is a baseline, if perhaps one that must be saved anew.
+    /// Returns whether `text` has the structure of a baseline, even if it is outdated or fails validation.
     pub fn is_one(text: &str) -> bool {
         serde_json::from_str::<Self>(text).is_ok()
     }
 
+    /// Parses and validates a baseline.
+    ///
     /// # Errors
-    /// What is wrong with the text.
+    /// Fails on invalid JSON, an unknown version, a duplicate run or an unknown metric.
     pub fn parse(text: &str) -> Result<Self, String> {
         let baseline: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if baseline.version != BASELINE_VERSION {
-            return Err(format!("version {} is not known: save it anew", baseline.version));
+            return Err(format!("version {} is not known: save it again", baseline.version));
         }
         let mut seen = BTreeSet::new();
         for run in &baseline.runs {
             let name = run.name();
             if !seen.insert((run.scenario.as_str(), run.text_hash.as_str(), run.seed)) {
-                return Err(format!("{name} stands twice, perhaps after a merge of two branches: save it anew"));
+                return Err(format!("{name} appears twice, perhaps after a merge of two branches: save it again"));
             }
             let known = |metric: &String| METRICS.iter().any(|known| known.name == metric);
             if let Some(metric) = run.metrics.keys().find(|metric| !known(metric)) {
-                return Err(format!("`{metric}` of {name} is no metric: save it anew"));
+                return Err(format!("`{metric}` of {name} is not a known metric: save it again"));
             }
         }
         Ok(baseline)
     }
 
-    /// JSON with one line per run, so that a diff shows which moved.
+    /// Serialises the baseline as JSON with one line per run, so that a diff shows which runs changed.
     pub fn render(&self) -> String {
         let line = |run: &BaselineRun| serde_json::to_string(run).expect("a run is JSON");
         let lines: Vec<String> = self.runs.iter().map(line).collect();
@@ -147,7 +149,7 @@ impl Baseline {
     }
 }
 
-/// By which share a metric may be worse.
+/// The fraction by which each metric may be worse than the baseline.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Tolerance {
     pub usual: f64,
@@ -166,10 +168,10 @@ impl Tolerance {
     }
 }
 
-/// `5%` as 0.05.
+/// Parses a percentage as a fraction: `5%` becomes 0.05.
 ///
 /// # Errors
-/// How to write it.
+/// Returns a message that shows the expected format.
 pub fn share(text: &str) -> Result<f64, String> {
     let number = text.trim().strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
     match number {
@@ -179,7 +181,7 @@ pub fn share(text: &str) -> Result<f64, String> {
 }
 
 impl BaselineMetric {
-    /// Moves that are smaller are never regressions.
+    /// Returns the absolute change below which this metric never counts as regressed.
     pub(super) fn slack(self) -> f64 {
         if self.is_time { SLACK_NS } else { SLACK_MESSAGES }
     }
@@ -223,8 +225,8 @@ mod tests {
             Baseline::parse(&format!(r#"{{"version":{BASELINE_VERSION},"build":"x","runs":[{runs}]}}"#))
         };
         assert!(parsed(&[line("confirm.p99")]).is_ok());
-        let twice = parsed(&[line("confirm.p99"), line("confirm.p50")]).expect_err("it stands twice");
-        assert!(twice.starts_with("a seed 3 stands twice"), "{twice}");
+        let twice = parsed(&[line("confirm.p99"), line("confirm.p50")]).expect_err("it appears twice");
+        assert!(twice.starts_with("a seed 3 appears twice"), "{twice}");
         let unknown = parsed(&[line("confirm.p98")]).expect_err("there is no such metric");
         assert!(unknown.starts_with("`confirm.p98` of a seed 3"), "{unknown}");
     }

@@ -1,8 +1,8 @@
-//! Runs against those of a baseline: not seed by seed, but what all seeds of a scenario measured, then and now.
+//! Compares runs with a baseline, using each metric's distribution over all seeds of a scenario.
 //!
-//! A change that is none for users shifts what chance meets in each seed, and other seeds meet other things anyway. So
-//! a metric is worse only if its mean is, beyond what is tolerated, and if the values themselves say that it is no
-//! chance. Where they are too few to say so, more seeds are asked for.
+//! A seed-by-seed comparison would not work: even a harmless code change alters the random events of each seed, and the
+//! seeds may differ. A metric has regressed only if its mean is worse by more than the tolerance and the difference is
+//! statistically significant. If there are too few samples to decide, the comparison requests more seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,43 +14,45 @@ use super::{
 };
 use crate::results::text_hash;
 
-/// A change is sure if chance alone would show it once in a thousand comparisons.
+/// The highest p-value at which a change counts as significant.
 const CHANCE_MAX: f64 = 0.001;
-/// What chance shows once in a hundred times is worth a closer look.
+/// The highest p-value at which a possible regression justifies running more seeds.
 const SUSPICIOUS: f64 = 0.01;
 
-/// What came of a comparison.
+/// The result of comparing runs with a baseline.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Comparison {
-    /// Runs of scenarios that the baseline knows.
+    /// The number of runs whose scenario is in the baseline.
     pub compared: usize,
-    /// What differs, regressions first, then by size.
+    /// The changed metrics: regressions first, then by descending relative change.
     pub moves: Vec<MetricMove>,
-    /// Scenarios of which something looks worse, by chance or not: there are too few seeds to be sure.
+    /// Scenarios with a suspected regression but too few seeds to confirm it.
     pub open: Vec<Open>,
-    /// Scenarios that the baseline does not know: they are new, or their text is.
+    /// Scenarios that are not in the baseline, because they are new or were edited.
     pub unknown: Vec<String>,
     /// Scenarios that only the baseline has.
     pub absent: Vec<String>,
-    /// Scenarios of which something was measured in all seeds once, and in none the other time, and what.
+    /// A message for each scenario with a metric that all seeds have on one side of the comparison, and no seed has on
+    /// the other.
     pub one_sided: Vec<String>,
 }
 
-/// A scenario of which more seeds are needed.
+/// A scenario that needs more seeds to confirm or rule out a regression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Open {
     pub scenario: String,
-    /// Of its text, as the baseline has it.
+    /// The hash of the scenario's text, as stored in the baseline.
     pub text_hash: String,
-    /// So many seeds would be enough to be sure; `None` if the baseline has too few for any number.
+    /// The number of seeds needed for a significant result. `None` if the baseline itself has too few seeds.
     pub seeds: Option<usize>,
 }
 
-/// No more seeds of one scenario are worth their time.
+/// The maximum number of seeds requested for one scenario. More would cost too much time.
 const SEEDS_MAX: usize = 48;
 
 impl Comparison {
-    /// What is compared with nothing proves nothing, and what is not made hides what it would show.
+    /// Returns `Regression` if a metric regressed. Otherwise returns `Vacuous` if anything is undecided or could not be
+    /// compared, because that might hide a regression.
     pub fn verdict(&self) -> Verdict {
         if self.moves.iter().any(|one| one.regression) {
             Verdict::Regression
@@ -68,17 +70,17 @@ impl Comparison {
         let worse = self.moves.iter().filter(|one| one.regression).count();
         let compared = some(self.compared, "run");
         let mut text = match (worse, self.moves.len()) {
-            (0, 0) => format!("{compared} compared, nothing moved"),
-            (0, moved) => format!("{compared} compared, {} moved, none too much for sure", some(moved, "metric")),
-            (worse, moved) => format!("{compared} compared, {} moved, {worse} too much", some(moved, "metric")),
+            (0, 0) => format!("{compared} compared, nothing changed"),
+            (0, moved) => format!("{compared} compared, {} changed, no significant regression", some(moved, "metric")),
+            (worse, moved) => format!("{compared} compared, {} changed, {worse} regressed", some(moved, "metric")),
         };
         let open: Vec<String> = self.open.iter().map(|open| open.scenario.clone()).collect();
         if worse == 0
             && let Some(first) = told(&open)
         {
             let next = match self.open.iter().filter_map(|open| open.seeds).max() {
-                Some(seeds) => format!("make {seeds} of each scenario"),
-                None => "save the baseline anew, of ten seeds".to_owned(),
+                Some(seeds) => format!("run {seeds} seeds of each scenario"),
+                None => "save the baseline again with ten seeds".to_owned(),
             };
             text += &format!("; {first} may be worse, and there are too few seeds to be sure: {next}");
         }
@@ -89,24 +91,24 @@ impl Comparison {
             text += &format!("; {first}");
         }
         if let Some(first) = told(&self.unknown) {
-            text += &format!("; {first} is not in the baseline: save it anew");
+            text += &format!("; {first} is not in the baseline: save it again");
         }
         text
     }
 }
 
-/// `1 run`, `3 runs`.
+/// Formats a count with its noun: `1 run`, `3 runs`.
 fn some(count: usize, what: &str) -> String {
     if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
 }
 
-/// The first, and how many more there are.
+/// Formats the first name and the number of remaining names. Returns `None` for an empty list.
 fn told(names: &[String]) -> Option<String> {
     let (first, rest) = names.split_first()?;
     Some(if rest.is_empty() { first.clone() } else { format!("{first} (and {} more)", rest.len()) })
 }
 
-/// Compares what is measured in `records` with the baseline.
+/// Compares the metrics of `records` with the baseline.
 pub fn compare(baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Comparison {
     let known = KnownTexts::of(baseline);
     compare_runs(baseline, &records.iter().map(|record| known.measured(record)).collect::<Vec<_>>(), tolerance)
@@ -120,18 +122,18 @@ impl<'a> KnownTexts<'a> {
         Self(baseline.runs.iter().map(|run| (run.scenario.as_str(), run.text_hash.as_str())).collect())
     }
 
-    /// The hash that the baseline knows the text by, or would.
+    /// Returns the hash of a scenario's text, in the form that the baseline uses for it.
     pub fn hash(&self, scenario: &str, text: &str) -> String {
         let hash = text_hash(text);
         if self.0.contains(&(scenario, hash.as_str())) {
             return hash;
         }
-        // Earlier versions took the line ends of Windows for a part of the text.
+        // Older versions hashed the text without normalising CRLF line endings.
         let windows = text_hash(&text.replace('\n', "\r\n"));
         if self.0.contains(&(scenario, windows.as_str())) { windows } else { hash }
     }
 
-    /// What a run measured.
+    /// Extracts a run's metrics, with the text hash that the baseline uses for its scenario.
     pub fn measured(&self, record: &RunRecord) -> BaselineRun {
         let text_hash = self.hash(&record.scenario.name, &record.scenario.text);
         BaselineRun { text_hash, ..BaselineRun::of(record) }
@@ -180,8 +182,8 @@ pub fn compare_runs(baseline: &Baseline, runs: &[BaselineRun], tolerance: &Toler
     comparison
 }
 
-/// The first metric that all seeds had, and now none has, or the other way round: there is nothing to measure any more,
-/// or somebody took it out of the file. Where it cannot be compared, nothing moved is no finding.
+/// Describes the first metric that every run has on one side and no run has on the other. This happens if the metric
+/// has no samples any more, or was deleted from the file. Such a metric must not be reported as unchanged.
 fn one_sided(scenario: &str, was: &[&BaselineRun], now: &[&BaselineRun]) -> Option<String> {
     let all = |runs: &[&BaselineRun], metric| runs.iter().all(|run| run.metrics.contains_key(metric));
     let none = |runs: &[&BaselineRun], metric| runs.iter().all(|run| !run.metrics.contains_key(metric));
@@ -196,7 +198,7 @@ fn one_sided(scenario: &str, was: &[&BaselineRun], now: &[&BaselineRun]) -> Opti
     })
 }
 
-/// One metric of one scenario, then and now.
+/// The baseline and current samples of one metric in one scenario.
 struct Samples<'a> {
     metric: BaselineMetric,
     was: &'a [&'a BaselineRun],
@@ -205,13 +207,14 @@ struct Samples<'a> {
 
 struct Found {
     moved: MetricMove,
-    /// It looks worse, and only more seeds can tell: how many, if any number can.
+    /// `Some` if a suspected regression needs more seeds. The inner value is the number needed, or `None` if no number
+    /// is enough.
     needs: Option<Option<usize>>,
 }
 
 impl Samples<'_> {
-    /// `None` if it did not move: the seeds that both have measured the same, and the others differ no more than by
-    /// chance.
+    /// Compares the samples. Returns `None` if the metric is unchanged: common seeds have equal values, and the other
+    /// seeds do not differ significantly.
     fn compare(&self, scenario: &str, tolerance: f64) -> Option<Found> {
         let metric = self.metric;
         let values = |runs: &[&BaselineRun]| -> Vec<(u64, f64)> {
@@ -227,7 +230,7 @@ impl Samples<'_> {
         if !differs && now.iter().all(|(seed, _)| before.contains_key(seed)) {
             return None;
         }
-        // From here on, more is worse.
+        // Normalise the sign, so that a higher value is always worse.
         let bad = |value: f64| if metric.more_is_better { -value } else { value };
         let bad_ones = |values: &[(u64, f64)]| values.iter().map(|(_, value)| bad(*value)).collect::<Vec<_>>();
         let tolerated = |value: f64| bad(value) + value * tolerance + metric.slack();
@@ -239,7 +242,7 @@ impl Samples<'_> {
             chance_of_greater(&limits, &bad_ones(&now))
         } else {
             let (was, now) = (bad_ones(&was), bad_ones(&now));
-            // In either direction.
+            // Use a two-sided test.
             (2.0 * chance_of_greater(&was, &now).min(chance_of_greater(&now, &was))).min(1.0)
         };
         let least = least_chance(was.len(), now.len());
@@ -300,7 +303,7 @@ mod tests {
     #[test]
     fn the_same_runs_did_not_move_and_one_of_many_that_did_is_told() {
         let was = seeds(1, 10, |seed| seed * MS);
-        assert_eq!(compared("confirm.p99", &was, &was[..2], 0.0).finding(), "2 runs compared, nothing moved");
+        assert_eq!(compared("confirm.p99", &was, &was[..2], 0.0).finding(), "2 runs compared, nothing changed");
         let now = [(1, MS), (2, 3 * MS)];
         let told = compared("confirm.p99", &was, &now, 0.5);
         assert_eq!((told.moves.len(), told.verdict()), (1, Verdict::Pass), "{told:?}");
@@ -314,14 +317,14 @@ mod tests {
         assert_eq!(verdict(&slower, 0.1), Verdict::Regression);
         assert_eq!(verdict(&slower, 0.5), Verdict::Pass, "that much is tolerated");
         assert_eq!(verdict(&seeds(1, 10, |_| MS), 0.0), Verdict::Pass, "better");
-        // One seed in ten moves the mean, and is chance for all that anybody knows.
+        // One outlier in ten seeds shifts the mean, but is not significant.
         let once = seeds(1, 10, |seed| if seed == 3 { 5000 * MS } else { (100 + seed) * MS });
         assert_eq!(verdict(&once, 0.1), Verdict::Pass);
         // More confirms are better.
         let confirmed = seeds(1, 10, |seed| 1000 + seed);
         let now = |value| compared("messages.confirmed", &confirmed, &seeds(1, 10, |_| value), 0.1).verdict();
         assert_eq!((now(800), now(950), now(2000)), (Verdict::Regression, Verdict::Pass, Verdict::Pass));
-        // From nothing to something has no per cent.
+        // A change from zero has no percentage.
         let unknown = compared("messages.unknown", &seeds(1, 10, |_| 0), &seeds(1, 10, |_| 9), 0.1);
         assert_eq!((unknown.verdict(), unknown.moves[0].change_percent), (Verdict::Regression, None));
     }
@@ -353,7 +356,7 @@ mod tests {
             let sure = sure.map(|now| compared("confirm.p99", &seeds(1, was, |_| 100 * MS), &now, 0.1).verdict());
             assert_eq!(sure, enough.map(|_| Verdict::Regression), "{was}");
         }
-        assert!(few(10).finding().contains("s may be worse, and there are too few seeds to be sure: make 4"));
+        assert!(few(10).finding().contains("s may be worse, and there are too few seeds to be sure: run 4"));
     }
 
     #[test]
@@ -367,7 +370,7 @@ mod tests {
             (told.unknown, told.absent)
         };
         assert_eq!(told("other", "t"), (vec!["other".to_owned()], vec!["s".to_owned()]));
-        assert_eq!(told("s", "edited"), (vec!["s".to_owned()], vec![]), "told once, not from both sides");
+        assert_eq!(told("s", "edited"), (vec!["s".to_owned()], vec![]), "reported once, not from both sides");
         assert_eq!(Comparison::default().verdict(), Verdict::Vacuous);
     }
 

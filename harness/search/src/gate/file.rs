@@ -1,5 +1,5 @@
-//! The shape of a policy file, as serde reads it and as the JSON schema shows it. Doc comments below are what editors
-//! show to those who write policies.
+//! The structure of a policy file, for serde and for the JSON schema. Editors show the doc comments below to policy
+//! authors.
 
 use std::collections::BTreeMap;
 
@@ -9,42 +9,42 @@ use serde::Deserialize;
 
 use super::{baseline, policy};
 
-/// A gate: which scenarios must run, with which seeds, and what they must show together.
+/// A gate policy: the scenarios and seeds to run, and the requirements on their combined results.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["version", "name", "scenarios"]))]
 pub(super) struct File {
     /// The version of this format: 1.
     pub(super) version: Field<u32>,
-    /// Reports carry it.
+    /// The gate's name, shown in reports.
     pub(super) name: Field<String>,
-    /// Scenario files, or folders to search for them, from the policy's own folder on.
+    /// Scenario files, or folders to search for them, relative to the policy's folder.
     #[schemars(extend("minItems" = 1))]
     pub(super) scenarios: Field<Vec<At<String>>>,
-    /// Which of them, such as `tag(gate) & !name(soak)`. Default: all.
+    /// A filter that selects scenarios, such as `tag(gate) & !name(soak)`. Default: all.
     pub(super) filter: Field<String>,
-    /// The seeds of every scenario, `1..20`. Default: those that each names.
+    /// The seeds for every scenario, such as `1..20`. Default: each scenario's own seeds.
     #[schemars(example = "1..20")]
     pub(super) seeds: Field<String>,
-    /// Begin no run after this much wall time, with a planted bug or without; a gate that has not made its runs and
-    /// caught its bugs by then is incomplete.
+    /// The wall time after which no more runs start, including runs with planted bugs. If runs or uncaught bugs remain,
+    /// the gate is incomplete.
     pub(super) budget: Field<String>,
-    /// Begin no run after so many have failed.
+    /// The number of failed runs after which no more runs start.
     #[schemars(range(min = 1))]
     pub(super) max_fail: Field<u64>,
     pub(super) expect: ExpectTable,
-    /// Bugs that must be caught, or the gate could not fail.
+    /// Planted bugs that must be caught, to prove that the gate can fail.
     pub(super) planted: Vec<At<PlantedTable>>,
     pub(super) baseline: Field<BaselineTable>,
 }
 
-/// What the runs must show together, beyond what each scenario asks for.
+/// Requirements on all runs together, in addition to each scenario's expectations.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 pub(super) struct ExpectTable {
-    /// What must have happened in at least one run.
+    /// Conditions that must occur in at least one run.
     pub(super) sometimes: Vec<At<Name<names::SometimesName>>>,
-    /// Limits that every run that measures them must keep to, such as `"confirm.p99" = "< 7s"`.
+    /// Limits on metrics, applied to every run that measures them, such as `"confirm.p99" = "< 7s"`.
     #[schemars(schema_with = "thresholds_schema")]
     pub(super) thresholds: BTreeMap<String, At<String>>,
 }
@@ -56,7 +56,7 @@ fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {
     let properties: serde_json::Map<String, serde_json::Value> = policy::metrics().map(limit).collect();
     json_schema!({
         "type": "object",
-        "description": "Limits that every run that measures them must keep to, such as `\"confirm.p99\" = \"< 7s\"`.",
+        "description": "Limits on metrics, applied to every run that measures them, such as `\"confirm.p99\" = \"< 7s\"`.",
         "properties": properties,
         "additionalProperties": false
     })
@@ -67,28 +67,28 @@ fn thresholds_schema(_: &mut SchemaGenerator) -> Schema {
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["bug"]))]
 pub(super) struct PlantedTable {
-    /// Its name: see `ferret hunt --list`.
+    /// The bug's name: see `ferret hunt --list`.
     pub(super) bug: Field<Name<names::SabotageName>>,
-    /// Scenario files or folders to catch it in, from the policy's own folder on. Default: the gate's.
+    /// Scenario files or folders to run the bug in, relative to the policy's folder. Default: the gate's scenarios.
     #[schemars(extend("minItems" = 1))]
     pub(super) scenarios: Field<Vec<At<String>>>,
-    /// The seeds to try in turn until it is caught. Default: 1..5.
+    /// The seeds to try until the bug is caught. Default: 1..5.
     pub(super) seeds: Field<String>,
-    /// The invariants of which one must detect it. Default: any.
+    /// At least one of these invariants must detect the bug. Default: any invariant.
     #[schemars(extend("minItems" = 1))]
     pub(super) caught_by: Field<Vec<At<Name<names::InvariantName>>>>,
 }
 
-/// An earlier run that this one must not be worse than.
+/// Saved metrics that the runs are compared with, to detect regressions.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "kebab-case", deny_unknown_fields)]
 #[schemars(extend("required" = ["file"]))]
 pub(super) struct BaselineTable {
-    /// What `ferret baseline save` has written, from the policy's own folder on.
+    /// A file written by `ferret baseline save`, relative to the policy's folder.
     pub(super) file: Field<String>,
-    /// By how much a metric may be worse, `5%`. Default: 10%.
+    /// How much worse than the baseline a metric may be, such as `5%`. Default: 10%.
     pub(super) tolerance: Field<String>,
-    /// The same for single metrics, such as `"confirm.p99" = "25%"`.
+    /// Tolerances for individual metrics, such as `"confirm.p99" = "25%"`.
     #[schemars(schema_with = "tolerances_schema")]
     pub(super) metrics: BTreeMap<String, At<String>>,
 }
@@ -99,7 +99,7 @@ fn tolerances_schema(_: &mut SchemaGenerator) -> Schema {
         baseline::METRICS.iter().map(|metric| one(metric.name)).collect();
     json_schema!({
         "type": "object",
-        "description": "The same for single metrics, such as `\"confirm.p99\" = \"25%\"`.",
+        "description": "Tolerances for individual metrics, such as `\"confirm.p99\" = \"25%\"`.",
         "properties": properties,
         "additionalProperties": false
     })

@@ -1,4 +1,4 @@
-//! Runs against a policy: one check for each thing that it asks for, and the worst of them all.
+//! Evaluates runs against a policy. Each requirement becomes one check, and the worst check is the gate's verdict.
 
 use std::time::Duration;
 
@@ -14,39 +14,39 @@ use super::{
 };
 use crate::hunt::Catch;
 
-/// Everything that the policy is held against.
+/// The results that a policy is evaluated against.
 pub struct Evidence<'a> {
     pub records: &'a [RunRecord],
-    /// The worst of them, or `Incomplete` if some are missing.
+    /// The worst verdict of the runs, or `Incomplete` if some are missing.
     pub runs: Verdict,
-    /// How many there should be.
+    /// The number of planned runs.
     pub planned: usize,
-    /// Scenarios that were edited since runs of them were made, which do not count for that.
+    /// Scenarios that were edited after their runs were recorded. Their runs do not count.
     pub edited: Vec<String>,
-    /// Per planted bug of the policy, in its order; empty if none was hunted.
+    /// The result for each planted bug, in policy order. Empty if the planted bugs were skipped.
     pub planted: &'a [Chased],
-    /// Further seeds that were run to tell a change from chance.
+    /// Extra runs made to distinguish a regression from random variation.
     pub more: &'a [RunRecord],
-    /// The bug that was planted in all runs from the command line, and how many of them tell of it.
+    /// The bug planted in all runs with `--sabotage`, and the number of runs that detected it.
     pub sabotage: Option<(Sabotage, usize)>,
     pub comparison: Option<Comparison>,
     pub build: String,
     pub results_hash: String,
 }
 
-/// What came of planting a bug.
+/// The result of hunting one planted bug.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Chased {
     pub runs: u64,
-    /// By one of the invariants that should tell.
+    /// The detection of the bug by an expected invariant, if any.
     pub catch: Option<Catch>,
-    /// The invariants that told instead.
+    /// Invariants that detected the bug but are not listed in `caught-by`.
     pub others: Vec<String>,
-    /// What ended the chase before its seeds did.
+    /// The reason why the hunt stopped before trying all seeds, if it did.
     pub stopped: Option<Stopped>,
 }
 
-/// Whether the runs are good enough.
+/// Evaluates every check of `policy`, and returns the results with the overall verdict.
 pub fn judge(policy: &Policy, evidence: Evidence<'_>) -> GateRecord {
     let records = evidence.records;
     let mut checks = vec![runs(policy, &evidence)];
@@ -76,13 +76,13 @@ pub fn judge(policy: &Policy, evidence: Evidence<'_>) -> GateRecord {
     }
 }
 
-/// Which scenarios, by path, are no more what the runs were made of.
+/// Formats the message that the scenarios at `paths` were edited after their runs were recorded.
 pub fn edited_since(paths: &[String]) -> String {
     let was = if paths.len() == 1 { "was" } else { "were" };
     format!("{} {was} edited since these runs were made", paths.join(", "))
 }
 
-/// Every run passes, and none is missing.
+/// Checks that every planned run exists and passes.
 fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     let Evidence { records, planned, edited, .. } = evidence;
     let passed = records.iter().filter(|record| record.verdict == Verdict::Pass).count();
@@ -92,10 +92,10 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
         finding += &format!(", {missing} {} not made", if missing == 1 { "was" } else { "were" });
     }
     if !edited.is_empty() {
-        finding += &format!(": {}, make them anew", edited_since(edited));
+        finding += &format!(": {}, run them again", edited_since(edited));
     }
     let failed = records.iter().filter(|record| record.verdict != Verdict::Pass);
-    // The first of the worst.
+    // Select the first run with the worst verdict.
     let worst = failed.rev().max_by_key(|record| record.verdict);
     if let Some(worst) = worst {
         let reason = worst.reasons.first().and_then(|reason| reason.lines().next()).unwrap_or("no reason was given");
@@ -110,7 +110,7 @@ fn runs(policy: &Policy, evidence: &Evidence<'_>) -> GateCheck {
     }
 }
 
-/// What was run only to compare it must pass as well.
+/// Checks that the extra runs for the baseline comparison also pass. Returns `None` if there are none.
 fn further(more: &[RunRecord], line: u32) -> Option<GateCheck> {
     let passed = more.iter().filter(|record| record.verdict == Verdict::Pass).count();
     let worst = more.iter().rev().max_by_key(|record| record.verdict)?;
@@ -123,12 +123,12 @@ fn further(more: &[RunRecord], line: u32) -> Option<GateCheck> {
     Some(GateCheck { name: "more seeds".to_owned(), verdict: worst.verdict, finding, line, replay })
 }
 
-/// One run at least tells of the bug that is in all of them: a gate that does not see it could not fail.
+/// Checks that at least one run detected the bug planted with `--sabotage`, which proves that the gate can fail.
 fn noticed(policy: &Policy, bug: Sabotage, telling: usize, records: &[RunRecord]) -> GateCheck {
     let (verdict, finding) = match telling {
         0 => {
             let runs = if records.len() == 1 { "1 run".to_owned() } else { format!("{} runs", records.len()) };
-            let finding = format!("not detected in {runs}: ask for more `seeds`, or for faults that give it a chance");
+            let finding = format!("not detected in {runs}: add more `seeds`, or faults that trigger the bug");
             (Verdict::Vacuous, finding)
         }
         telling => (Verdict::Pass, format!("detected in {telling} of {} runs", records.len())),
@@ -136,13 +136,13 @@ fn noticed(policy: &Policy, bug: Sabotage, telling: usize, records: &[RunRecord]
     GateCheck { name: format!("planted {}", bug.name()), verdict, finding, line: policy.scenarios_line, replay: None }
 }
 
-/// Every run that measures it keeps to the limit, and one does measure it.
+/// Checks that at least one run measures the threshold's metric, and that all such runs meet the limit.
 fn limit(threshold: &Lined<Threshold>, records: &[RunRecord]) -> GateCheck {
     let Threshold { metric, comparison, limit, text } = &threshold.what;
     let measured: Vec<(Measured, &RunRecord)> =
         records.iter().filter_map(|record| Some((within_load(threshold, record)?, record))).collect();
     let upward = comparison.holds(0, 1);
-    // The first of the worst.
+    // Select the first run with the worst value.
     let worst = match upward {
         true => measured.iter().rev().max_by_key(|(measured, _)| measured.amount),
         false => measured.iter().min_by_key(|(measured, _)| measured.amount),
@@ -165,9 +165,9 @@ fn limit(threshold: &Lined<Threshold>, records: &[RunRecord]) -> GateCheck {
     GateCheck { name: format!("{} {text}", metric.name()), verdict, finding, line: threshold.line, replay }
 }
 
-/// What a run measured. A load that ended before a recovery was due, or an outage too long, says nothing of it: a
-/// policy is for scenarios of all kinds, some of which have faults to the very end. One that asks for a recovery in its
-/// own file must leave time for it.
+/// Returns a run's value for a policy threshold. Ignores a recovery or outage that was unfinished but still within the
+/// limit when the load ended, because a policy also covers scenarios with faults up to the end. A scenario with its own
+/// recovery threshold must leave time to recover.
 fn within_load(threshold: &Lined<Threshold>, record: &RunRecord) -> Option<Measured> {
     let Threshold { metric, limit, .. } = &threshold.what;
     let latency = &record.latency;
@@ -221,7 +221,7 @@ fn caught(planted: &Lined<Planted>, chased: &Chased) -> GateCheck {
     GateCheck { name: format!("planted {}", planted.what.bug.name()), verdict, finding, line: planted.line, replay }
 }
 
-/// Whether what a run with a planted bug showed is what should tell.
+/// Returns whether the bug was caught by an invariant that the policy accepts for it.
 pub fn tells(planted: &Planted, catch: &Catch) -> bool {
     planted.caught_by.is_empty()
         || planted.caught_by.iter().any(|invariant| catch.by.iter().any(|by| by == invariant.name()))

@@ -1,8 +1,8 @@
-//! Whether many runs together are good enough: a policy in a file, one verdict.
+//! Gates: evaluate a set of runs against a policy file and produce one verdict.
 //!
-//! The way of a policy: [`file`] is its shape, [`policy`] checks it; the command line makes the runs; [`judge`] holds
-//! them against the policy, [`comparison`] against the [`baseline`] of an earlier program. What this knows nothing of:
-//! terminals, threads, and how runs are made.
+//! [`file`] defines the policy format and [`policy`] validates it. The command line executes the runs. [`judge`]
+//! evaluates them against the policy, and [`comparison`] against the [`baseline`] of an earlier build. This module does
+//! not depend on terminals, threads or how runs are executed.
 
 pub use ferret_scenario::is_policy;
 

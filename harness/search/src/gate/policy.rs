@@ -1,4 +1,4 @@
-//! A policy that has been checked: every name resolved, every file there.
+//! Parses and validates gate policies: resolves all names and checks that all referenced files exist.
 
 use std::{
     ops::Range,
@@ -21,25 +21,25 @@ use crate::{
     plan::{SeedRange, seed_range},
 };
 
-const EXAMPLE: &str = "the least there is:\nversion = 1\nname = \"main\"\nscenarios = [\"smoke\"]";
+const EXAMPLE: &str = "a minimal policy:\nversion = 1\nname = \"main\"\nscenarios = [\"smoke\"]";
 
-/// The metrics that a policy may limit: what a run's record holds of them.
+/// Returns the metrics that a policy may limit, which are the metrics stored in a run record.
 pub(super) fn metrics() -> impl Iterator<Item = Metric> {
     Metric::ALL.into_iter().filter(|metric| *metric != Metric::ThroughputMin)
 }
 
-/// What must run, and what it must show.
+/// A validated gate policy: the scenarios to run and the requirements on their results.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Policy {
     pub name: String,
     /// The file, as it was named on the command line.
     pub path: String,
     pub scenarios: Vec<PathBuf>,
-    /// The line that names them.
+    /// The line number of the `scenarios` key.
     pub scenarios_line: u32,
-    /// As the policy writes it, and what it says.
+    /// The scenario filter, as source text and in parsed form.
     pub filter: Option<(String, Filter)>,
-    /// `None`: those that each scenario names.
+    /// The seeds for all scenarios, or `None` to use each scenario's own seeds.
     pub seeds: Option<SeedRange>,
     pub budget: Option<Duration>,
     pub max_fail: Option<usize>,
@@ -49,7 +49,7 @@ pub struct Policy {
     pub baseline: Option<Lined<BaselinePolicy>>,
 }
 
-/// Something that a line of the file asks for.
+/// A policy requirement with its line number in the file.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Lined<T> {
     pub line: u32,
@@ -60,10 +60,10 @@ pub struct Lined<T> {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Planted {
     pub bug: Sabotage,
-    /// `None`: the gate's.
+    /// The scenarios to run the bug in, or `None` to use the gate's scenarios.
     pub scenarios: Option<Vec<PathBuf>>,
     pub seeds: SeedRange,
-    /// Empty: any will do.
+    /// At least one of these invariants must detect the bug. If empty, any invariant counts.
     pub caught_by: Vec<Invariant>,
 }
 
@@ -74,10 +74,10 @@ pub struct BaselinePolicy {
 }
 
 impl Policy {
-    /// Reads and checks a policy; paths in it begin at the folder of `path`.
+    /// Parses and validates a policy. Paths in it are relative to the folder of `path`.
     ///
     /// # Errors
-    /// Everything that is wrong with it, in the order of the file.
+    /// Returns all errors, in file order.
     pub fn parse(path: &str, text: &str) -> Result<Self, Vec<Problem>> {
         let mut problems = Problems::new(path, text);
         if let Some(key) = scenarios_key(text) {
@@ -95,13 +95,14 @@ impl Policy {
     }
 }
 
-/// What only scenarios have, if the text is one.
+/// Returns a top-level key of `text` that only scenarios have, if any. Detects a scenario passed as a policy.
 fn scenarios_key(text: &str) -> Option<&'static str> {
     let table: toml::Table = text.parse().ok()?;
     ["cluster", "queues", "timeline"].into_iter().find(|key| table.contains_key(*key))
 }
 
-/// Turns tables into what they mean. What is wrong is reported; a harmless value stands in for it.
+/// Converts the raw tables into a [`Policy`]. An invalid value is reported and replaced by a placeholder, so that
+/// validation can continue.
 struct Checker<'a> {
     problems: &'a mut Problems,
     text: &'a str,
@@ -120,9 +121,9 @@ impl Checker<'_> {
         if let Field(Some(name)) = &file.name
             && (name.value.trim().is_empty() || name.value.contains(char::is_control))
         {
-            // It stands in annotations and on terminals, where control characters are orders.
+            // The name is printed in CI annotations and on terminals, which interpret control characters.
             let help = Some("write a word or two, such as \"main\"".to_owned());
-            self.problems.add(&name.span, "this is no name", "empty, or with control characters", help);
+            self.problems.add(&name.span, "invalid name", "empty, or with control characters", help);
         }
         let scenarios_line = file.scenarios.0.as_ref().map_or(1, |at| self.line(&at.span));
         let thresholds = file.expect.thresholds.iter().filter_map(|(name, at)| self.threshold(name, at)).collect();
@@ -150,15 +151,16 @@ impl Checker<'_> {
         line_of(self.text, span.start)
     }
 
-    /// Paths that must lead somewhere; `None` if the key is not there.
+    /// Resolves a list of paths and reports any that do not exist. Returns `None` if the key is absent.
     fn paths(&mut self, field: &Field<Vec<At<String>>>) -> Option<Vec<PathBuf>> {
         let Field(Some(at)) = field else { return None };
         let mut paths = Vec::new();
         for one in &at.value {
             let path = self.folder.join(&one.value);
             if !path.exists() {
-                let help = Some(format!("paths begin at the policy's folder: {} is not there", path.display()));
-                self.problems.add(&one.span, format!("no scenario at `{}`", one.value), "leads nowhere", help);
+                let help =
+                    Some(format!("paths are relative to the policy's folder: {} does not exist", path.display()));
+                self.problems.add(&one.span, format!("no scenario at `{}`", one.value), "not found", help);
             }
             paths.push(path);
         }
@@ -170,7 +172,7 @@ impl Checker<'_> {
         match Filter::parse(&at.value) {
             Ok(filter) => Some((at.value.clone(), filter)),
             Err(mistake) => {
-                // Within the quotes, if the text stands there as it is, without escapes.
+                // Point at the exact position inside the string, unless TOML escapes shift the offsets.
                 let raw = &self.text[at.span.clone()];
                 let quote = raw.find(at.value.as_str()).unwrap_or(0);
                 let span = match raw.contains(at.value.as_str()) {
@@ -189,11 +191,11 @@ impl Checker<'_> {
             Ok(range) if !range.is_open() => Some(range),
             Ok(_) => {
                 let help = Some("write both ends, as in `\"1..20\"`".to_owned());
-                self.problems.add(&at.span, "these seeds have no end", "a gate must come to one", help);
+                self.problems.add(&at.span, "these seeds have no end", "a gate needs a finite range", help);
                 None
             }
             Err(wrong) => {
-                self.problems.add(&at.span, "these are no seeds", wrong, Some("write `\"1..20\"`".to_owned()));
+                self.problems.add(&at.span, "invalid seed range", wrong, Some("write `\"1..20\"`".to_owned()));
                 None
             }
         }
@@ -202,7 +204,7 @@ impl Checker<'_> {
     fn budget(&mut self, field: &Field<String>) -> Option<Duration> {
         let Field(Some(at)) = field else { return None };
         budget(&at.value)
-            .map_err(|wrong| self.problems.add(&at.span, "this is no duration", wrong.what, Some(wrong.help)))
+            .map_err(|wrong| self.problems.add(&at.span, "invalid duration", wrong.what, Some(wrong.help)))
             .ok()
     }
 
@@ -214,7 +216,7 @@ impl Checker<'_> {
                 Some(Lined { line: self.line(&at.span), what })
             }
             Err(wrong) => {
-                self.problems.add(&at.span, "this is no limit", wrong.what, Some(wrong.help));
+                self.problems.add(&at.span, "invalid limit", wrong.what, Some(wrong.help));
                 None
             }
         }
@@ -248,15 +250,15 @@ impl Checker<'_> {
         let Field(Some(file)) = &table.file else { return None };
         let path = self.folder.join(&file.value);
         if !path.exists() {
-            let help = Some(format!("make it: ferret baseline save RUN {}", path.display()));
-            self.problems.add(&file.span, format!("no baseline at `{}`", file.value), "leads nowhere", help);
+            let help = Some(format!("create it: ferret baseline save RUN {}", path.display()));
+            self.problems.add(&file.span, format!("no baseline at `{}`", file.value), "not found", help);
         }
         Some(Lined { line: self.line(&file.span), what: BaselinePolicy { file: path, tolerance } })
     }
 
     fn share(&mut self, at: &At<String>) -> Option<f64> {
         baseline::share(&at.value)
-            .map_err(|help| self.problems.add(&at.span, "this is no share", "expected per cent", Some(help)))
+            .map_err(|help| self.problems.add(&at.span, "invalid tolerance", "expected a percentage", Some(help)))
             .ok()
     }
 }

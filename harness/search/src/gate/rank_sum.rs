@@ -1,13 +1,13 @@
-//! Whether one sample is greater than another, or chance made it look so: Wilcoxon's rank-sum test.
+//! The Wilcoxon rank-sum test: decides whether one sample is significantly greater than another.
 //!
-//! It looks at the order of the values only. That is all that can be asked of what seeds measure: a latency that is 10
-//! ms for most seeds and 4 s for those in which a leader was lost has no bell curve.
+//! The test uses only the order of the values, because metrics are not normally distributed over seeds. A latency may
+//! be 10 ms for most seeds and 4 s for seeds that lose a leader.
 
-/// Larger samples are thinned to so many values, evenly spaced among the sorted ones.
+/// Larger samples are reduced to this many values, evenly spaced in sorted order.
 const VALUES_MAX: usize = 48;
 
-/// The probability that `now` would stand at least this far above `was` if both came from the same distribution: the
-/// share of all ways to deal out the values in which it does.
+/// Returns the exact one-sided p-value: the probability that `now` ranks at least this far above `was` if both come
+/// from the same distribution.
 pub(super) fn chance_of_greater(was: &[f64], now: &[f64]) -> f64 {
     let (was, now) = (thinned(was), thinned(now));
     if was.is_empty() || now.is_empty() {
@@ -15,11 +15,11 @@ pub(super) fn chance_of_greater(was: &[f64], now: &[f64]) -> f64 {
     }
     let mut all: Vec<f64> = was.iter().chain(&now).copied().collect();
     all.sort_unstable_by(f64::total_cmp);
-    // Twice the rank, so that values that are equal share a whole number.
+    // Double the ranks, so that the average rank of tied values is an integer.
     let rank = |value: f64| all.partition_point(|one| *one < value) + all.partition_point(|one| *one <= value) + 1;
     let ranks: Vec<usize> = all.iter().map(|value| rank(*value)).collect();
     let sum: usize = now.iter().map(|value| rank(*value)).sum();
-    // How many choices of so many values have each sum of ranks.
+    // `ways[k][s]` counts the subsets of `k` values whose ranks sum to `s`.
     let largest: usize = ranks.iter().rev().take(now.len()).sum();
     let mut ways = vec![vec![0.0_f64; largest + 1]; now.len() + 1];
     ways[0][0] = 1.0;
@@ -34,10 +34,10 @@ pub(super) fn chance_of_greater(was: &[f64], now: &[f64]) -> f64 {
     of_all[sum..].iter().sum::<f64>() / of_all.iter().sum::<f64>()
 }
 
-/// The least that [`chance_of_greater`] can be for samples of these sizes.
+/// Returns the smallest possible result of [`p_value_greater`] for samples of these sizes.
 pub(super) fn least_chance(was: usize, now: usize) -> f64 {
     let (was, now) = (was.min(VALUES_MAX), now.min(VALUES_MAX));
-    // One of "was + now choose now" ways.
+    // Computes 1 / C(was + now, now).
     (1..=now).map(|place| place as f64 / (was + place) as f64).product()
 }
 
@@ -64,10 +64,10 @@ mod tests {
         assert!(near(chance_of_greater(&[1.0, 2.0, 3.0], &[4.0, 5.0, 6.0]), 1.0 / 20.0));
         assert!(near(chance_of_greater(&[1.0, 2.0, 4.0], &[3.0, 5.0, 6.0]), 2.0 / 20.0));
         assert!(near(chance_of_greater(&[4.0, 5.0, 6.0], &[1.0, 2.0, 3.0]), 1.0));
-        // Equal values say nothing.
+        // Equal values give no evidence of a difference.
         assert!(near(chance_of_greater(&[7.0; 4], &[7.0; 3]), 1.0));
         assert!(near(chance_of_greater(&[], &[1.0]), 1.0));
-        // 0, 0, 5 | 0, 5: of the ten pairs, one is both fives, and six are one of them.
+        // Of the ten pairs from 0, 0, 0, 5, 5, one contains both fives and six contain one five.
         assert!(near(chance_of_greater(&[0.0, 0.0, 5.0], &[0.0, 5.0]), 7.0 / 10.0));
     }
 

@@ -1,4 +1,4 @@
-//! Fewer queues, clients and nodes.
+//! Shrink passes that remove queues, clients and nodes.
 
 use ferret_history::QueueId;
 use ferret_scenario::{Action, AdminAction, Cluster, Partition, Placement, Reset, Scenario, Target};
@@ -9,7 +9,7 @@ use super::{
     passes::{LUCK, propose, with},
 };
 
-/// Fewer queues, groups of clients and clients.
+/// Proposes scenarios with fewer queues, client groups and clients.
 pub(super) fn crowd(_: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let mut proposals = Vec::new();
@@ -59,7 +59,7 @@ pub(super) fn crowd(_: Goal, best: &Found) -> Vec<Proposal> {
     proposals
 }
 
-/// One client of each group.
+/// Returns the scenario with each client group reduced to one client.
 pub(super) fn one_each(scenario: &Scenario) -> Scenario {
     with(scenario, |scenario| {
         scenario.publishers.iter_mut().for_each(|group| group.count = 1);
@@ -81,7 +81,8 @@ fn count_of(scenario: &mut Scenario, group: usize) -> Option<&mut u32> {
     publishers.chain(consumers).chain(getters).chain(lockers).chain(admins).chain(subscribers).nth(group)
 }
 
-/// One queue and its clients; steps that speak of another queue's leader speak of this one's.
+/// Returns the scenario with only `queue` and its clients. Steps that target another queue's leader or followers are
+/// redirected to this queue.
 pub(super) fn only_queue(scenario: &Scenario, queue: usize) -> Scenario {
     with(scenario, |scenario| {
         scenario.queues = vec![scenario.queues[queue].clone()];
@@ -115,7 +116,8 @@ pub(super) fn only_queue(scenario: &Scenario, queue: usize) -> Scenario {
         };
         connections(scenario).for_each(|(queue, _)| *queue = 0);
         move_clients(scenario, here);
-        // An operator's request is of its queue, and so may be what a step waits for.
+        // Remove admin actions on other queues. Also remove triggered steps, because a trigger may refer to another
+        // queue.
         scenario.steps.retain(|step| {
             let of_another =
                 |admin_action: AdminAction| admin_action.queue().is_some_and(|admin_action| admin_action != queue);
@@ -136,7 +138,7 @@ pub(super) fn only_queue(scenario: &Scenario, queue: usize) -> Scenario {
     })
 }
 
-/// Changes the target of every group of clients that has one.
+/// Applies `change` to the target node of every client group with a fixed placement.
 fn move_clients(scenario: &mut Scenario, change: impl Fn(&mut Target)) {
     let place = |node: &mut Placement| {
         if let Placement::At(target) = node {
@@ -147,7 +149,7 @@ fn move_clients(scenario: &mut Scenario, change: impl Fn(&mut Target)) {
     scenario.subscribers.iter_mut().for_each(|group| place(&mut group.node));
 }
 
-/// Queue and placement of every group of clients that uses one of the scenario's queues.
+/// Returns the queue index and placement of every client group that uses one of the scenario's queues.
 fn connections(scenario: &mut Scenario) -> impl Iterator<Item = (&mut usize, &mut Placement)> {
     let publishers = scenario.publishers.iter_mut().map(|group| (&mut group.queue, &mut group.node));
     let consumers = scenario.consumers.iter_mut().map(|group| (&mut group.queue, &mut group.node));
@@ -169,7 +171,7 @@ fn without_client(scenario: &Scenario, name: &str) -> Scenario {
     })
 }
 
-/// Steps against clients that are not there.
+/// Removes the steps that target clients that are no longer in the scenario.
 fn drop_steps_of_strangers(scenario: &mut Scenario) {
     let publishers = scenario.publishers.iter().map(|group| group.name.clone());
     let consumers = scenario.consumers.iter().map(|group| group.name.clone());
@@ -185,16 +187,17 @@ fn drop_steps_of_strangers(scenario: &mut Scenario) {
     });
 }
 
-/// Fewer nodes.
+/// Proposes scenarios with fewer nodes.
 pub(super) fn nodes(_: Goal, best: &Found) -> Vec<Proposal> {
     let Cluster { nodes, spares, .. } = best.scenario.cluster;
-    // Spares are numbered after the nodes: with fewer of these, steps would speak of others.
+    // Skip clusters with spares. Spares are numbered after the nodes, so removing nodes would change the targets of
+    // steps.
     let fewer = (1..if spares > 0 { 1 } else { nodes })
         .map(|fewer| propose(with(&best.scenario, |scenario| only_nodes(scenario, fewer)), LUCK));
     fewer.collect()
 }
 
-/// The first `nodes` nodes; steps against one that is gone hit another.
+/// Keeps only the first `nodes` nodes. Steps that target a removed node are redirected to a remaining node.
 fn only_nodes(scenario: &mut Scenario, nodes: u64) {
     scenario.cluster.nodes = nodes;
     for queue in &mut scenario.queues {

@@ -1,15 +1,15 @@
-//! What a shrunk scenario must show again.
+//! The failure that a shrunk scenario must reproduce.
 
 use ferret_check::Invariant;
 use ferret_reports::RunRecord;
 use ferret_scenario::PANIC;
 
-/// The one failure that is kept while everything around it is taken away.
+/// The failure to preserve while a scenario is shrunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Goal {
-    /// This invariant is violated, whatever else is.
+    /// This invariant is violated. Other invariants may be violated too.
     Violates(Invariant),
-    /// The broker fails an assertion of its own.
+    /// The broker panics on an internal assertion.
     Panics,
 }
 
@@ -25,7 +25,7 @@ impl Goal {
         if name == PANIC { Some(Self::Panics) } else { Invariant::from_name(name).map(Self::Violates) }
     }
 
-    /// Every failure that a run shows, in the order of [`RunRecord::violated`].
+    /// Returns all failures of a run, in the order of [`RunRecord::violated`].
     pub fn all_of(record: &RunRecord) -> Vec<Self> {
         record.violated().filter_map(|result| Self::from_name(&result.name)).collect()
     }
@@ -34,7 +34,7 @@ impl Goal {
         Self::all_of(record).contains(&self)
     }
 
-    /// What is promised and was broken, in a sentence.
+    /// Returns a one-sentence explanation of this failure in `record`.
     pub fn explanation(self, record: &RunRecord) -> String {
         let of_invariant = |invariant: Invariant| {
             let result = record.invariants.iter().find(|result| result.name == invariant.name());

@@ -1,15 +1,14 @@
-//! From a run that violates an invariant to a small scenario that violates the same one.
+//! Shrinks a failing run to a small scenario that violates the same invariant.
 //!
-//! A greedy delta debugging over whole scenarios. Each pass (in [`passes`], [`crowd`] and [`weather`]) proposes smaller
-//! scenarios, the boldest first; the first that still shows the [`Goal`] is the new best, and the pass goes again,
-//! until a whole round of all passes finds nothing. A proposal is judged by running it, so what remains has been seen
-//! to fail.
+//! The algorithm is greedy delta debugging over whole scenarios. Each pass (in [`passes`], [`topology`] and
+//! [`simplify`]) proposes smaller scenarios, largest reduction first. The first proposal that reproduces the [`Goal`]
+//! becomes the new best, and the pass repeats. Shrinking ends when a round of all passes makes no progress. Every
+//! proposal is tested by running it, so the result is known to fail.
 //!
-//! Smaller first means fewer faults, then fewer messages, then fewer clients, queues and nodes, then an earlier end.
-//! Chance gets new chances: a smaller scenario is another run, so the passes try it with a few seeds.
+//! Scenarios are compared by number of faults, then messages, then clients, queues and nodes, then duration. A changed
+//! scenario makes different random choices, so the passes try it with several seeds.
 //!
-//! What this knows nothing of: threads, clocks, files. [`Trials`] runs proposals, many at a time, and says when time is
-//! up.
+//! This module uses no threads, clocks or files. [`Trials`] runs the proposals in parallel and enforces the time limit.
 
 mod crowd;
 mod goal;
@@ -27,19 +26,19 @@ use ferret_scenario::Scenario;
 
 pub use self::{goal::Goal, size::Size};
 
-/// A scenario that shows the goal, with what its run left.
+/// A scenario that reproduces the goal, with the results of its run.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// Its seed is the only one of [`ferret_scenario::Run::seeds`].
+    /// The scenario. Its [`crate::scenario::Run::seeds`] contains only the failing seed.
     pub scenario: Scenario,
     pub record: RunRecord,
     pub sights: Sights,
 }
 
-/// What later passes need to know of a run.
+/// Facts from a run's history that guide later shrink passes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sights {
-    /// The last event of the load that the violation's witness speaks of, since the load began.
+    /// The time of the last witness event in the load phase, measured from the start of the load.
     pub told_until: Option<Duration>,
 }
 
@@ -67,20 +66,20 @@ impl Found {
     }
 }
 
-/// Runs proposals.
+/// Runs the candidate scenarios that the shrinker proposes.
 pub trait Trials {
-    /// The first of `proposals`, in their order, whose run shows the goal and is smaller than `than`. `None` if none
-    /// is, or if time is up.
+    /// Returns the first of `proposals` whose run reproduces the goal and is smaller than `than`. Returns `None` if
+    /// there is none or the time limit is reached.
     fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Found>;
 
-    /// Whether to stop and keep the best so far.
+    /// Returns whether shrinking should stop and keep the best result so far.
     fn over(&self) -> bool;
 
-    /// Tells whoever watches of a new best.
+    /// Reports a new best result, for progress output.
     fn better(&mut self, best: &Found);
 }
 
-/// Shrinks `start` until nothing more can be left out, or time is up.
+/// Shrinks `start` until no pass makes progress or the time limit is reached.
 pub fn shrink(goal: Goal, start: Found, trials: &mut impl Trials) -> Found {
     let mut shrinking = Shrinking { goal, best: start, trials };
     shrinking.settle(passes::opening);
@@ -107,10 +106,10 @@ pub fn shrink(goal: Goal, start: Found, trials: &mut impl Trials) -> Found {
     }
 }
 
-/// Proposals that are smaller than a scenario, the boldest first.
+/// A shrink pass. It proposes scenarios smaller than the current best, largest reduction first.
 type Pass = fn(Goal, &Found) -> Vec<Proposal>;
 
-/// A smaller scenario, and with how many seeds besides its own to try it.
+/// A smaller scenario, and the number of extra seeds to try in addition to the current seed.
 struct Proposal {
     scenario: Scenario,
     seeds: u64,
@@ -123,7 +122,7 @@ struct Shrinking<'a, T> {
 }
 
 impl<T: Trials> Shrinking<'_, T> {
-    /// Takes what the pass finds until it finds nothing.
+    /// Repeats `pass`, accepting each improvement, until it finds no smaller failing scenario.
     fn settle(&mut self, pass: Pass) {
         while !self.trials.over() {
             let best = &self.best;
@@ -133,7 +132,7 @@ impl<T: Trials> Shrinking<'_, T> {
                 for seed in std::iter::once(best.seed()).chain(others) {
                     let mut scenario = scenario.clone();
                     scenario.run.seeds.from = seed;
-                    // What changes nothing is no proposal.
+                    // Skip proposals that are identical to the current best.
                     if scenario != best.scenario {
                         proposals.push(scenario);
                     }

@@ -1,6 +1,7 @@
-//! What may be left out: each pass proposes smaller scenarios, the boldest first.
+//! Shrink passes that reduce faults, messages and durations. Each pass proposes smaller scenarios, largest reduction
+//! first.
 //!
-//! A proposal need not be a valid scenario, nor fail: whoever runs it finds out.
+//! A proposal need not be valid and need not fail. The trial runner checks both.
 
 use std::time::Duration;
 
@@ -12,20 +13,21 @@ use super::{
     size::{faults, mends},
 };
 
-/// Up to so many faults, every one and every pair is tried alone.
+/// With at most this many faults, each single fault and each pair of faults is tried in isolation.
 const FEW_FAULTS: usize = 8;
-/// Other seeds that a cheap proposal is tried with.
+/// The number of extra seeds to try for a proposal that is cheap to run.
 pub(super) const LUCK: u64 = 3;
-/// A scenario of so few messages is small.
+/// A scenario with at most this many messages counts as small.
 const FEW_MESSAGES: u64 = 20;
-/// How long a log grows before it is cut, unless the file says otherwise, and the least that it may say.
+/// The default of `compact_after`, the log length that triggers compaction. `COMPACT_AFTER_MIN` is the lowest allowed
+/// value.
 pub(super) const COMPACT_AFTER: u64 = 4096;
 const COMPACT_AFTER_MIN: u64 = 16;
-/// The least that a load may last.
+/// Minimum duration of the load phase.
 const DURATION_MIN: Duration = Duration::from_millis(100);
 const PREFETCH: Goal = Goal::Violates(Invariant::Prefetch);
 const LIVENESS: Goal = Goal::Violates(Invariant::Liveness);
-/// What the run may cost after its load, when the goal does not depend on it.
+/// A short liveness bound, which limits the run time after the load. Used when the goal does not depend on the bound.
 const LIVENESS_SHORT: Duration = Duration::from_secs(1);
 
 pub(super) fn millis(millis: u64) -> Duration {
@@ -36,15 +38,15 @@ pub(super) fn propose(scenario: Scenario, seeds: u64) -> Proposal {
     Proposal { scenario, seeds }
 }
 
-/// The scenario changed by `change`.
+/// Returns a copy of `scenario` with `change` applied.
 pub(super) fn with(scenario: &Scenario, change: impl FnOnce(&mut Scenario)) -> Scenario {
     let mut changed = scenario.clone();
     change(&mut changed);
     changed
 }
 
-/// One fault, one client of each kind, one queue and few messages, all at once. Most failures need no more, and these
-/// runs are so short that trying them costs less than one run of a large scenario.
+/// Proposes minimal scenarios directly: one fault, one client per group, one queue and few messages. Most failures need
+/// no more, and trying all these short runs costs less than one run of a large scenario.
 pub(super) fn opening(goal: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     if faults(scenario) <= 1 && best.record.messages.published <= FEW_MESSAGES {
@@ -53,33 +55,35 @@ pub(super) fn opening(goal: Goal, best: &Found) -> Vec<Proposal> {
     let mut proposals: Vec<Proposal> = Vec::new();
     for queue in 0..scenario.queues.len() {
         let of_queue = one_each(&only_queue(scenario, queue));
-        // In their midst, or after them.
+        // Inject the fault halfway through the messages, or after the last message.
         proposals.extend(openings(goal, &of_queue, &[60, 600, 2_000], &[1, 2]));
-        // What goes beyond a limit needs more messages than that: fewer, if the limit is low.
+        // A prefetch violation needs more messages than the prefetch limit, so lower the limit.
         if goal == PREFETCH {
             let narrow = with(&of_queue, |scenario| scenario.consumers.iter_mut().for_each(narrow_prefetch));
             proposals.extend(openings(goal, &narrow, &[60, 600], &[1]));
         }
-        // Where logs are cut often, that may be what fails; few messages need it still more often.
+        // If the scenario compacts logs often, the failure may depend on compaction. With few messages, that needs an
+        // even lower threshold.
         if of_queue.cluster.compact_after < COMPACT_AFTER {
             let short_log = with(&of_queue, |scenario| scenario.cluster.compact_after = COMPACT_AFTER_MIN);
             // A node that misses the messages needs a snapshot.
             proposals.extend(openings(goal, &short_log, &[600, 2_000], &[0, 1]));
         }
     }
-    // The shortest first.
+    // Try the shortest runs first.
     let short_log = |proposal: &Proposal| proposal.scenario.cluster.compact_after == COMPACT_AFTER_MIN;
     proposals.sort_by_key(|proposal| (short_log(proposal), proposal.scenario.run.duration));
     proposals
 }
 
-/// One delivery at a time, where there is a limit.
+/// Lowers the group's prefetch limit to 1. An unlimited prefetch (0) is unchanged.
 fn narrow_prefetch(group: &mut Consumers) {
     group.prefetch = group.prefetch.min(1);
 }
 
-/// A few messages of one client each, over so many milliseconds, with one fault of the scenario, or none, after so many
-/// halves of that.
+/// Proposes scenarios with a few messages and at most one of the original faults. Each publisher group must have one
+/// client. `spans` are the publishing durations to try, in milliseconds. `halves` are the fault start times to try, in
+/// units of half a span.
 fn openings(goal: Goal, scenario: &Scenario, spans: &[u64], halves: &[u32]) -> Vec<Proposal> {
     let publishers = scenario.publishers.len() as u64;
     if publishers == 0 {
@@ -113,12 +117,12 @@ fn openings(goal: Goal, scenario: &Scenario, spans: &[u64], halves: &[u32]) -> V
     proposals
 }
 
-/// The load ends earlier, and what follows it is shorter. Steps beyond the end go with it.
+/// Proposes an earlier end of the load and a shorter liveness bound. Steps after the new end are removed.
 pub(super) fn end(goal: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let duration = scenario.run.duration;
     let mut ends: Vec<Duration> = Vec::new();
-    // Right after what the witness tells, or as soon after the last fault as something can still come of it.
+    // Try ending just after the last witness event, or just long enough after the last fault for it to have an effect.
     let last_fault =
         scenario.steps.iter().map(|step| step.at.min + step.lasts.map_or(Duration::ZERO, |lasts| lasts.min));
     let last_begin = scenario.steps.iter().map(|step| step.at.min).max();
@@ -133,7 +137,8 @@ pub(super) fn end(goal: Goal, best: &Found) -> Vec<Proposal> {
     ends.sort();
     ends.dedup();
     let shorter = |scenario: &Scenario| with(scenario, |scenario| scenario.run.liveness = LIVENESS_SHORT);
-    // Liveness is a matter of the bound: with a shorter one the goal would be another.
+    // Keep the liveness bound if the goal is a liveness violation, because a shorter bound would cause a different
+    // failure.
     let bound = goal != LIVENESS && scenario.run.liveness > LIVENESS_SHORT;
     let mut proposals: Vec<Proposal> = Vec::new();
     for end in ends {
@@ -149,7 +154,7 @@ pub(super) fn end(goal: Goal, best: &Found) -> Vec<Proposal> {
     proposals
 }
 
-/// To the next multiple of 10 ms.
+/// Rounds `time` up to a multiple of 10 ms.
 fn rounded_up(time: Duration) -> Duration {
     millis(u64::try_from(time.as_nanos().div_ceil(10_000_000)).unwrap_or(u64::MAX / 10) * 10)
 }
@@ -159,7 +164,7 @@ fn cut_at(scenario: &mut Scenario, end: Duration) {
     scenario.steps.retain(|step| step.at.max < end);
 }
 
-/// Fewer faults.
+/// Proposes scenarios with fewer faults.
 pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let all = scenario.steps.len();
@@ -183,7 +188,8 @@ pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
     if many <= FEW_FAULTS {
         let seeds = if many > 2 { 1 } else { LUCK };
         if many > 1 {
-            // With what mends, and without: a fault lasts as long as it says, or to the end.
+            // Try each fault alone, keeping the heal and restart steps. Without those, a fault lasts for its stated
+            // duration or until the end.
             for one in &breaking {
                 proposals.push(propose(keep(&|index| index == *one || mends_too(index)), seeds));
             }
@@ -196,7 +202,7 @@ pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
             }
         }
     } else {
-        // Halves, quarters, …: each chunk alone, then everything but it.
+        // Split the faults into halves, quarters and so on. Try each chunk alone, then its complement.
         let mut parts = 2;
         while parts <= breaking.len() {
             let chunk = breaking.len().div_ceil(parts);
@@ -213,7 +219,8 @@ pub(super) fn timeline(_: Goal, best: &Found) -> Vec<Proposal> {
     proposals
 }
 
-/// A `restart` before anything was taken down is no scenario; a `heal` before anything was broken heals nothing.
+/// Removes `restart` and `heal` steps that precede the first fault. Such a `restart` is invalid, and such a `heal` has
+/// no effect.
 fn drop_idle_mends(scenario: &mut Scenario) {
     let mut broken = false;
     scenario.steps.retain(|step| {
@@ -222,8 +229,8 @@ fn drop_idle_mends(scenario: &mut Scenario) {
     });
 }
 
-/// Fewer messages: only the first of them, at the old rate or spread over the load; then other rates, with the first
-/// fault moved into their midst.
+/// Proposes scenarios with fewer messages. First caps the message count, at the original rate or spread over the load
+/// phase. Then tries other rates, with the first fault moved into the publishing period.
 pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let clients: u64 = scenario.publishers.iter().map(|group| u64::from(group.count)).sum();
@@ -240,7 +247,7 @@ pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
         proposals.push(propose(few.clone(), if small { LUCK } else { 1 }));
         proposals.push(propose(spread(&few, each, scenario.run.duration), if small { LUCK } else { 1 }));
     }
-    // Shapes: so many messages over so long a time, with the first fault at a part of it.
+    // Try combinations of message count, publishing duration and start time of the first fault.
     let sizes: Vec<u64> = if small { few.into_iter().rev().take(2).collect() } else { vec![FEW_MESSAGES, 8] };
     for total in sizes {
         let each = (total / clients).max(1);
@@ -258,7 +265,7 @@ pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
         }
     }
     if !small {
-        // What needs a log to be cut needs fewer messages when the log is cut sooner.
+        // A failure that depends on log compaction needs fewer messages if compaction starts sooner.
         let short_log = with(scenario, |scenario| scenario.cluster.compact_after = COMPACT_AFTER_MIN);
         for total in [FEW_MESSAGES, 2 * FEW_MESSAGES] {
             let each = total.div_ceil(clients);
@@ -273,7 +280,7 @@ pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
             proposals.push(propose(slower(scenario, part), 0));
         }
     }
-    // Without retries, a message is one publish.
+    // Disable retries, so that each message is published only once.
     proposals.push(propose(
         with(scenario, |scenario| scenario.publishers.iter_mut().for_each(|group| group.retry = false)),
         0,
@@ -292,12 +299,12 @@ pub(super) fn messages(_: Goal, best: &Found) -> Vec<Proposal> {
     proposals
 }
 
-/// At most `each` messages of every publisher.
+/// Returns the scenario with every publisher limited to `each` messages.
 fn capped(each: u64, scenario: &Scenario) -> Scenario {
     with(scenario, |scenario| scenario.publishers.iter_mut().for_each(|group| group.messages = Some(each)))
 }
 
-/// The publishers' messages, `each` a client, spread over `span`.
+/// Returns the scenario with rates set so that every publisher sends `each` messages within `span`.
 fn spread(scenario: &Scenario, each: u64, span: Duration) -> Scenario {
     let rate = each as f64 / span.as_secs_f64();
     let digits = if rate >= 10.0 { 1.0 } else { 100.0 };
@@ -310,7 +317,8 @@ fn slower(scenario: &Scenario, times: u64) -> Scenario {
     with(scenario, |scenario| scenario.publishers.iter_mut().for_each(|group| group.rate = slow(group.rate)))
 }
 
-/// Moves the whole timeline so that its first step begins at `first`; the load ends as long after the last as before.
+/// Shifts all steps so that the first starts at `first`. The end of the load shifts with them, but the load is extended
+/// only if the first step would not fit.
 fn move_first_to(scenario: &mut Scenario, first: Duration) {
     let Some(old) = scenario.steps.iter().map(|step| step.at.min).min() else { return };
     let moved = |at: Duration| (at + first).saturating_sub(old);
@@ -321,7 +329,7 @@ fn move_first_to(scenario: &mut Scenario, first: Duration) {
     scenario.run.duration = rounded_up((first + rest).min(scenario.run.duration.max(first + DURATION_MIN)));
 }
 
-/// Shorter faults, sooner, and with less time between them.
+/// Proposes scenarios whose faults are shorter, start earlier or are closer together.
 pub(super) fn lengths(_: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let mut proposals = Vec::new();
@@ -329,7 +337,7 @@ pub(super) fn lengths(_: Goal, best: &Found) -> Vec<Proposal> {
         let Some(lasts) = scenario.steps[index].lasts else { continue };
         let shorter = [10, 100, 300, 500, 1_000, 1_500, 2_000, 3_000].map(millis).into_iter();
         for shorter in shorter.chain([lasts.min / 2, lasts.min * 3 / 4]).filter(|shorter| *shorter < lasts.min) {
-            // What follows comes sooner by as much.
+            // Move the later steps earlier by the time saved.
             let saved = lasts.min - shorter;
             let after = scenario.steps[index].at.min + lasts.min;
             let sooner = with(scenario, |scenario| {

@@ -1,25 +1,25 @@
-//! How large a scenario is to whoever has to understand it.
+//! The size of a scenario, as a measure of how hard it is to understand.
 
 use std::time::Duration;
 
 use ferret_reports::{RunRecord, grouped};
 use ferret_scenario::{Action, Scenario};
 
-/// What counts first comes first: sizes are compared in this order.
+/// The size of a scenario. Sizes are compared field by field, in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size {
-    /// Steps that break something; what only mends is not counted.
+    /// The number of fault steps. Heal and restart steps are not counted.
     pub faults: usize,
-    /// Publishes, retries included.
+    /// The number of publishes, including retries.
     pub messages: u64,
     pub clients: u32,
     pub queues: usize,
     pub nodes: u64,
-    /// The load's end.
+    /// The duration of the load phase.
     pub duration: Duration,
     /// How long the whole run takes, in whole virtual seconds.
     pub simulated: u64,
-    /// Bytes of the file: of two equal scenarios, the one with rounder numbers and more defaults.
+    /// The length of the scenario file in bytes. This breaks ties in favor of rounder numbers and more defaults.
     pub text: usize,
 }
 
@@ -43,7 +43,7 @@ impl Size {
         }
     }
 
-    /// What `self` has less than `before`: "9 faults → 1, 24,000 messages → 7".
+    /// Describes the reduction from `before` to `self`, such as "9 faults → 1, 24,000 messages → 7".
     pub fn less_than(&self, before: &Self) -> String {
         let seconds = |duration: Duration| format!("{:.1}", duration.as_secs_f64());
         let mut parts = Vec::new();
@@ -62,7 +62,7 @@ impl Size {
     }
 }
 
-/// Steps that break something.
+/// Counts the steps that inject a fault.
 pub(super) fn faults(scenario: &Scenario) -> usize {
     scenario.steps.iter().filter(|step| !mends(&step.action)).count()
 }

@@ -1,4 +1,4 @@
-//! The search, with a rule in the place of the simulation.
+//! Tests of the shrinker, with a predicate in place of the simulation.
 
 use ferret_check::Invariant;
 use ferret_reports::{InvariantResult, InvariantVerdict, RunRecord, Verdict};
@@ -51,7 +51,8 @@ steps = [
 ]
 "#;
 
-/// Fails whatever the rule says; publishes as often as rates and limits allow.
+/// A fake trial runner. A run fails if the `fails` predicate holds. The message count is computed from the publishers'
+/// rates and limits.
 struct Rule<F> {
     fails: F,
     runs: u64,
@@ -125,7 +126,7 @@ fn one_fault_and_a_few_messages_are_found_among_many() {
     assert_eq!(kinds(&best.scenario), ["power-loss"]);
     assert_eq!(best.record.messages.published, 7);
     assert_eq!((best.scenario.queues.len(), best.scenario.consumers.len()), (1, 0));
-    assert_eq!(best.scenario.run.net.loss, 0.0, "weather that does not matter is gone");
+    assert_eq!(best.scenario.run.net.loss, 0.0, "irrelevant packet loss is removed");
     assert!(best.size() < start.size());
     assert!(
         best.size().less_than(&start.size()).starts_with("8 faults → 1, "),

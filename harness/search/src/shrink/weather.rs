@@ -1,4 +1,4 @@
-//! Plainer weather, defaults and round numbers: what a reader need not wonder about.
+//! Shrink passes that restore defaults and round times, so that irrelevant settings do not distract the reader.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{
     passes::{COMPACT_AFTER, millis, propose, with},
 };
 
-/// Defaults instead of weather and habits: all at once, then one by one.
+/// Proposes resetting network, disk, cluster and client settings to their defaults: first all at once, then one by one.
 pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
     type Change = fn(&mut Scenario);
     let changes: [Change; 34] = [
@@ -73,7 +73,7 @@ pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
                 let admins = scenario.admins.iter().map(|group| group.exchange);
                 publishers.chain(admins).any(|used| used == Some(exchange)) || scenario.is_sent_to(exchange)
             };
-            // Only the last ones: publishers and admins know exchanges by their place.
+            // Remove only trailing unused exchanges, because publishers and admins refer to exchanges by index.
             while scenario.exchanges.len().checked_sub(1).is_some_and(|last| !used(scenario, last)) {
                 scenario.exchanges.pop();
             }
@@ -87,7 +87,7 @@ pub(super) fn plain(_: Goal, best: &Found) -> Vec<Proposal> {
     let all = with(scenario, |scenario| changes.iter().for_each(|change| change(scenario)));
     let mut proposals = vec![propose(all, 1)];
     proposals.extend(changes.iter().map(|change| propose(with(scenario, change), 0)));
-    // What had an effect need not be excused for having none.
+    // If every fault had an effect, no step needs `may_miss`.
     if best.record.faults.iter().all(|fault| fault.bit) {
         let strict = with(scenario, |scenario| scenario.steps.iter_mut().for_each(|step| step.may_miss = false));
         proposals.push(propose(strict, 0));
@@ -103,7 +103,8 @@ fn spread_of(min: u64, max: u64) -> Spread<Duration> {
     Spread { min: millis(min), max: millis(max) }
 }
 
-/// Rounder times: all at once, then one by one; coarse first. And no `for` where the end of the load comes first.
+/// Proposes rounder step times, coarsest first: for all steps at once, then one by one. Also proposes removing `for`
+/// from faults that outlast the load.
 pub(super) fn tidy(_: Goal, best: &Found) -> Vec<Proposal> {
     let scenario = &best.scenario;
     let mut proposals = Vec::new();
@@ -137,7 +138,7 @@ pub(super) fn tidy(_: Goal, best: &Found) -> Vec<Proposal> {
     proposals
 }
 
-/// To the nearest multiple of `grain`.
+/// Rounds `time` to the nearest multiple of `grain`.
 fn rounded(time: Duration, grain: Duration) -> Duration {
     let (time, grain) = (time.as_nanos(), grain.as_nanos());
     Duration::from_nanos(u64::try_from((time + grain / 2) / grain * grain).unwrap_or(u64::MAX))

@@ -1,35 +1,36 @@
-//! The contents of one file: what a read sees, and what a power loss leaves of it.
+//! The contents of a simulated file: the data that reads return, and the data that survives a power loss.
 //!
-//! The file is cut into pieces of 512 bytes, each of which reaches the platter whole or not at all. One that was
-//! written and not yet synced remembers what the platter holds in its place; a sync forgets that, a power loss may go
-//! back to it. Any subset of the unsynced ones may survive, in no order.
+//! The file is divided into 512-byte sectors, each of which is persisted atomically. An unsynced sector keeps a copy of
+//! its durable content. An fsync discards the copy, and a power loss may restore it. Any subset of the unsynced sectors
+//! may survive, regardless of write order.
 //!
-//! The disk's own sectors may be larger, and one that is written when the power fails may be [ruined](Contents::ruin).
+//! The disk's physical sectors may be larger. A physical sector that is being written when the power fails may be
+//! [corrupted](Contents::ruin).
 
 use std::collections::BTreeSet;
 
 use super::unsynced::{Extent, Span, Unsynced};
 
-/// What a disk writes at once.
+/// The size of an atomic disk write.
 pub const SECTOR_BYTES: usize = 512;
 
 type Sector = Box<[u8; SECTOR_BYTES]>;
 
-/// One file.
+/// The current and the durable contents of one file.
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     bytes: Vec<u8>,
     unsynced: Unsynced,
-    /// The length on the platter.
+    /// The file length that has been persisted.
     durable_len: u64,
     durable_len_version: u64,
-    /// Counts the changes of the file.
+    /// Incremented on every change to the file.
     version: u64,
-    /// Positions of bytes that are not what was written, until they are written again.
+    /// The offsets of corrupted bytes. An offset is removed when the byte is overwritten.
     corrupt: BTreeSet<u64>,
 }
 
-/// What a sync has undertaken to make durable: the file as it was when the sync began.
+/// The data that an fsync in progress will persist, captured when the fsync began.
 #[derive(Debug)]
 pub struct SyncPlan {
     version: u64,
@@ -37,7 +38,7 @@ pub struct SyncPlan {
     spans: Vec<Span>,
 }
 
-/// A sector of a sync, with what the platter held in its place (`None` for zeros).
+/// A sector written by an fsync, with its previous durable content (`None` for zeros).
 #[derive(Clone, Debug)]
 pub struct WrittenSector {
     sector: u64,
@@ -45,52 +46,52 @@ pub struct WrittenSector {
 }
 
 impl SyncPlan {
-    /// The sectors that the sync writes, in the file as it is before it ends.
+    /// Returns the sectors that this fsync writes, with their durable content. Call it before the fsync ends.
     pub fn sectors(&self, contents: &Contents) -> Vec<WrittenSector> {
         let before = |sector| contents.unsynced.get(sector).map(|extent| copy_sector(extent.durable.sector(sector)));
         let sectors = self.spans.iter().flat_map(|span| span.sectors.clone());
         sectors.map(|sector| WrittenSector { sector, before: before(sector) }).collect()
     }
 
-    /// Bytes on their way to the platter.
+    /// Returns the number of bytes that this fsync writes.
     pub fn bytes(&self) -> u64 {
         self.spans.iter().map(Span::size).sum()
     }
 }
 
-/// What a power loss did to a file.
+/// How many unsynced bytes of a file were lost or survived in a power loss.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Loss {
-    /// Bytes in unsynced sectors that went back to their durable form.
+    /// Bytes in unsynced sectors that reverted to their durable content.
     pub lost: u64,
-    /// Bytes in unsynced sectors that survived all the same.
+    /// Bytes in unsynced sectors that survived the power loss.
     pub survived: u64,
 }
 
 impl Contents {
-    /// The length as a read sees it.
+    /// Returns the file length, including unsynced changes.
     pub fn len(&self) -> u64 {
         self.bytes.len() as u64
     }
 
-    /// Whether a read sees nothing.
+    /// Returns whether the file is empty, including unsynced changes.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// Bytes in sectors that a power loss now could take.
+    /// Returns the number of bytes in unsynced sectors, which a power loss could discard.
     pub fn unsynced_bytes(&self) -> u64 {
         self.unsynced.extents().map(|extent| extent.durable.size()).sum()
     }
 
-    /// Up to `len` bytes at `offset`; fewer only at the end of the file.
+    /// Reads `len` bytes at `offset`, or fewer at the end of the file.
     pub fn read(&self, offset: u64, len: usize) -> Vec<u8> {
         let start = self.bytes.len().min(offset as usize);
         let end = self.bytes.len().min(start.saturating_add(len));
         self.bytes[start..end].to_vec()
     }
 
-    /// Writes `data` at `offset`, with zeros in between if the file was shorter.
+    /// Writes `data` at `offset`. Any gap after the old end of the file is filled with zeros.
     pub fn write(&mut self, offset: u64, data: &[u8]) {
         if data.is_empty() {
             return;
@@ -98,7 +99,7 @@ impl Contents {
         let (start, end) = (offset as usize, offset as usize + data.len());
         let old_len = self.bytes.len();
         self.version += 1;
-        // The gap is new content as well.
+        // The zero-filled gap before `start` is unsynced too.
         self.remember(start.min(old_len), end);
         if start > old_len {
             self.bytes.resize(start, 0);
@@ -109,29 +110,30 @@ impl Contents {
         self.forget_corruption(offset, end as u64);
     }
 
-    /// The bytes from `start` to `end` are what was written, or no longer there.
+    /// Clears the corruption marks in `start..end`, because those bytes were overwritten or truncated.
     fn forget_corruption(&mut self, start: u64, end: u64) {
         if !self.corrupt.is_empty() {
             self.corrupt.retain(|position| !(start..end).contains(position));
         }
     }
 
-    /// Bytes of a range that are not what was written.
+    /// Returns the number of corrupted bytes in a range.
     pub fn corrupt_bytes(&self, offset: u64, len: usize) -> u64 {
         if self.corrupt.is_empty() { 0 } else { self.corrupt.range(offset..offset + len as u64).count() as u64 }
     }
 
-    /// Sectors that the platter holds in their newest form.
+    /// Returns the sectors that have no unsynced changes.
     fn durable_sectors(&self) -> impl Iterator<Item = u64> {
         (0..self.len().div_ceil(SECTOR_BYTES as u64)).filter(|sector| self.unsynced.get(*sector).is_none())
     }
 
-    /// Bytes of the file in sectors that the platter holds in their newest form.
+    /// Returns the number of bytes in sectors that have no unsynced changes.
     pub fn durable_bytes(&self) -> u64 {
         self.durable_sectors().map(|sector| sector_of(&self.bytes, sector).map_or(0, <[u8]>::len) as u64).sum()
     }
 
-    /// Flips a bit (0 to 7) of the byte at `position` among the [`Self::durable_bytes`]. Where that is in the file.
+    /// Flips `bit` (0 to 7) of the byte at index `position` among the [`Self::durable_bytes`]. Returns the byte's file
+    /// offset.
     pub fn flip(&mut self, mut position: u64, bit: u32) -> Option<u64> {
         let sector = self.durable_sectors().find(|sector| {
             let len = sector_of(&self.bytes, *sector).map_or(0, <[u8]>::len) as u64;
@@ -145,11 +147,13 @@ impl Contents {
         Some(offset)
     }
 
-    /// Lets one sector of a sync land in the place of another one: its own place keeps what the platter held, the other
-    /// one's content is gone. The two numbers are drawn by the caller, of any size. Nothing if the sync has no sector,
-    /// or the file no other durable one. Call it after [`Self::end_sync`] with what [`SyncPlan::sectors`] told before.
+    /// Simulates a misdirected write: one of the `written` sectors overwrites another durable sector, and its intended
+    /// location keeps the old content. Two arbitrary random numbers select the source and the target.
+    ///
+    /// Returns both sector numbers, or `None` if there is no source or target. Call it after [`Self::end_sync`], with
+    /// the result of an earlier [`SyncPlan::sectors`].
     pub fn misdirect(&mut self, written: &[WrittenSector], which: u64, whither: u64) -> Option<(u64, u64)> {
-        // One that was written again since will be synced again, to its own place.
+        // Skip sectors that were rewritten during the fsync. The next fsync writes them to the correct location.
         let candidates: Vec<&WrittenSector> =
             written.iter().filter(|it| self.unsynced.get(it.sector).is_none()).collect();
         let source = candidates.get((which % candidates.len().max(1) as u64) as usize)?;
@@ -162,7 +166,7 @@ impl Contents {
         Some((source.sector, other))
     }
 
-    /// Replaces a sector's content below the file system's back.
+    /// Replaces a sector's content, bypassing the file system, and marks the changed bytes as corrupted.
     fn overwrite(&mut self, sector: u64, content: &Sector) {
         let start = sector as usize * SECTOR_BYTES;
         let end = self.bytes.len().min(start + SECTOR_BYTES);
@@ -174,7 +178,7 @@ impl Contents {
         }
     }
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     pub fn set_len(&mut self, len: u64) {
         let (old, new) = (self.bytes.len(), len as usize);
         if old == new {
@@ -186,26 +190,28 @@ impl Contents {
         self.bytes.resize(new, 0);
     }
 
-    /// Before the bytes from `start` to `end` change: keeps what the platter holds of their sectors.
+    /// Marks the sectors that cover `start..end` as unsynced and saves their durable content. Call it before changing
+    /// those bytes.
     fn remember(&mut self, start: usize, end: usize) {
         let sectors = (start / SECTOR_BYTES) as u64..(end.div_ceil(SECTOR_BYTES)) as u64;
         self.unsynced.write(&self.bytes, sectors, self.version);
     }
 
-    /// Begins a sync: what it covers is decided now, not when it ends.
+    /// Begins an fsync. It covers only the writes made before this call.
     pub fn begin_sync(&self) -> SyncPlan {
         let pending = self.unsynced.extents().filter(|extent| !extent.dropped);
         let spans = pending.map(|extent| Span::of(&self.bytes, extent.sectors())).collect();
         SyncPlan { version: self.version, len: self.len(), spans }
     }
 
-    /// The sync has reached the platter.
+    /// Completes an fsync, which makes the data in `plan` durable.
     pub fn end_sync(&mut self, plan: SyncPlan) {
         for span in &plan.spans {
             self.unsynced.retain(span.sectors.clone(), |extent| {
                 let stays = extent.version > plan.version || extent.dropped;
                 if stays && extent.durable_version < plan.version {
-                    // Written again since: the platter now holds what the sync had found.
+                    // The extent was rewritten during the fsync. Its durable content is now the data that the fsync
+                    // captured.
                     extent.durable = span.part(extent.sectors());
                     extent.durable_version = plan.version;
                 }
@@ -218,8 +224,8 @@ impl Contents {
         }
     }
 
-    /// The sync has failed. As on Linux, its pages now count as clean although the platter does not hold them: a read
-    /// still sees them, the next sync succeeds without them, and a power loss takes them.
+    /// Fails an fsync. As on Linux, its pages are marked clean although they were not persisted. Reads still return
+    /// them, the next fsync succeeds without writing them, and a power loss discards them.
     pub fn fail_sync(&mut self, plan: &SyncPlan) {
         for span in &plan.spans {
             self.unsynced.retain(span.sectors.clone(), |extent| {
@@ -229,17 +235,18 @@ impl Contents {
         }
     }
 
-    /// The disk's sectors, of `size` bytes each, of which some part is not synced: it may be writing any of them.
+    /// Returns the physical sectors, of `size` bytes each, that contain unsynced data. The disk may be writing any of
+    /// them.
     pub fn unsynced_sectors(&self, size: usize) -> Vec<u64> {
         let pieces = (size / SECTOR_BYTES).max(1) as u64;
-        // What a failed sync dropped, the disk is not asked to write.
+        // Pages dropped by a failed fsync are never written back.
         let written = self.unsynced.extents().filter(|extent| !extent.dropped);
         let mut sectors: Vec<u64> = written.flat_map(Extent::sectors).map(|piece| piece / pieces).collect();
         sectors.dedup();
         sectors
     }
 
-    /// Replaces the content of the disk's sector `number` by noise. Whether the file reaches that far.
+    /// Overwrites physical sector `number` with garbage. Returns `false` if the sector is past the end of the file.
     pub fn ruin(&mut self, size: usize, number: u64, noise: u64) -> bool {
         let start = self.bytes.len().min(number as usize * size);
         let end = self.bytes.len().min(start + size);
@@ -249,11 +256,11 @@ impl Contents {
         start < end
     }
 
-    /// The power goes. `survives` decides for each unsynced sector whether the disk had already written it.
+    /// Simulates a power loss. `survives` decides for each unsynced sector whether the disk had already written it.
     pub fn lose_power(&mut self, mut survives: impl FnMut() -> bool) -> Loss {
         let mut loss = Loss::default();
         let mut restored = Vec::new();
-        // The length follows the last thing that reached the platter.
+        // Start from the durable length, then adjust it for each change that survives.
         let mut len = self.durable_len;
         let seen_len = self.len();
         let shrunk = seen_len < len && survives();
@@ -288,13 +295,13 @@ impl Contents {
     }
 }
 
-/// A sector's bytes as a read sees them, shorter at the end of the file; `None` behind it.
+/// Returns a sector's bytes, or `None` past the end of the file. The last sector may be short.
 fn sector_of(bytes: &[u8], sector: u64) -> Option<&[u8]> {
     let start = sector as usize * SECTOR_BYTES;
     (start < bytes.len()).then(|| &bytes[start..bytes.len().min(start + SECTOR_BYTES)])
 }
 
-/// A copy, filled up with zeros.
+/// Copies `bytes` into a zero-padded sector.
 fn copy_sector(bytes: &[u8]) -> Sector {
     let mut copy = Box::new([0; SECTOR_BYTES]);
     copy[..bytes.len()].copy_from_slice(bytes);

@@ -1,21 +1,21 @@
-//! What a disk can be told to do wrong, and what that did.
+//! Disk faults, and counters of their effects.
 
 use std::{ops::Range, rc::Rc, time::Duration};
 
 use super::DiskState;
 
-/// How a disk misbehaves, until it is told otherwise.
+/// A disk fault. It stays active until it is replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DiskFault {
     #[default]
     None,
-    /// Each sync takes a draw from this range longer.
+    /// Each fsync is delayed by a random duration from this range.
     Slow(Range<Duration>),
-    /// Syncs wait until the fault is gone, then take their usual time.
+    /// Fsyncs block until the fault is cleared, then take their usual time.
     StallSync,
-    /// Every operation waits until the fault is gone.
+    /// Every operation blocks until the fault is cleared.
     StallAll,
-    /// Syncs fail with `EIO`, and drop what they should have written.
+    /// Fsyncs fail with `EIO`, and their dirty pages are never persisted.
     FailSync,
     /// Reads fail with `EIO`.
     ReadError,
@@ -23,59 +23,60 @@ pub enum DiskFault {
     NoSpace,
 }
 
-/// What survives a power loss of what was not synced.
+/// How a power loss treats unsynced data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum PowerLoss {
-    /// Nothing.
+    /// All unsynced data is lost.
     LoseUnsynced,
-    /// Each sector by the toss of a coin, and the first few changes of names; a sector may be ruined while it is
-    /// written.
+    /// Each unsynced sector survives with probability 1/2, and a prefix of the directory changes survives. A sector
+    /// that is being written may be corrupted.
     #[default]
     Torn,
 }
 
-/// What a disk has done and suffered so far.
+/// Counters of a disk's operations and of the effects of faults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskCounters {
     pub reads: u64,
     pub writes: u64,
     pub bytes_written: u64,
     pub syncs: u64,
-    /// Syncs that were slowed down, and by how much in all.
+    /// The number of delayed fsyncs. `slowed_for` is their total delay.
     pub syncs_slowed: u64,
     pub slowed_for: Duration,
-    /// Operations that a stall held or holds, and for how long in all (counted when they are let go or dropped).
+    /// The number of operations that a stall has blocked so far. Their waiting time is added to `held_for` when they
+    /// resume or are dropped.
     pub operations_held: u64,
     pub syncs_held: u64,
-    /// Of these, the ones that a stall holds at this moment.
+    /// The number of operations that a stall is blocking now.
     pub operations_held_now: u64,
     pub syncs_held_now: u64,
     pub held_for: Duration,
     pub syncs_failed: u64,
     /// Bits flipped in synced data.
     pub bits_rotted: u64,
-    /// Sectors of a sync that landed in the place of another one.
+    /// Sectors that an fsync wrote to the wrong location.
     pub sectors_misdirected: u64,
-    /// Bytes that reads have yielded and that were not what was written there, by rot or misdirection.
+    /// Bytes returned by reads that were corrupted by bit rot or misdirected writes.
     pub corrupt_bytes_read: u64,
-    /// Times the disk was replaced by an empty one, and bytes that were on those before.
+    /// How often the disk was replaced by an empty one. `bytes_wiped` is the total amount of data discarded.
     pub wipes: u64,
     pub bytes_wiped: u64,
     pub reads_failed: u64,
     pub writes_failed: u64,
     pub power_losses: u64,
-    /// At the last power loss: unsynced bytes gone, and unsynced bytes that survived.
+    /// Unsynced bytes discarded by the latest power loss.
     pub bytes_lost_last: u64,
     pub bytes_survived_last: u64,
-    /// Over all power losses: sectors that were being written, and hold neither the old nor the new.
+    /// Sectors corrupted because they were being written during a power loss, over all power losses.
     pub sectors_ruined: u64,
-    /// At the last power loss: creations, renames and removals undone.
+    /// File creations, renames and removals undone by the latest power loss.
     pub names_lost_last: u64,
-    /// Over all power losses.
+    /// Unsynced bytes discarded by all power losses.
     pub bytes_lost: u64,
 }
 
-/// The handle with which the world breaks a disk and asks what came of it.
+/// A handle for injecting faults into a simulated disk and reading its counters.
 #[derive(Clone)]
 pub struct SimDiskControl(pub(super) Rc<DiskState>);
 
@@ -84,7 +85,7 @@ impl SimDiskControl {
         Self(disk)
     }
 
-    /// Replaces the fault; whatever an earlier one held goes on.
+    /// Replaces the active fault. Operations blocked by the previous fault resume.
     pub fn set_fault(&self, fault: DiskFault) {
         self.0.set_fault(fault);
     }
@@ -97,38 +98,38 @@ impl SimDiskControl {
         self.0.counters.get()
     }
 
-    /// Flips up to `count` drawn bits in synced data, at once and for every read until the place is written again. How
-    /// many were flipped: none on a disk without synced data.
+    /// Flips up to `count` random bits in synced data. Reads return the corrupted bytes until they are overwritten.
+    /// Returns the number of flipped bits, which is 0 if the disk has no synced data.
     pub fn rot(&self, count: u64) -> u64 {
         self.0.rot(count)
     }
 
-    /// Lets one drawn sector of each of the next `count` syncs that can land in the place of another synced sector of
-    /// the same file; 0 ends it. A sync of a file without any other synced sector goes by.
+    /// Makes each of the next `count` fsyncs write one random sector over another synced sector of the same file. An
+    /// fsync of a file without another synced sector does not count. 0 ends the fault.
     pub fn set_misdirections(&self, count: u64) {
         self.0.set_misdirections(count);
     }
 
-    /// Replaces the disk by an empty one. The bytes that were on the old one.
+    /// Replaces the disk with an empty one. Returns the number of bytes discarded.
     ///
     /// # Panics
-    /// If the machine's process runs: its open files would be nowhere.
+    /// If the machine's process is running, because it may have open files.
     pub fn wipe(&self) -> u64 {
         self.0.wipe()
     }
 
-    /// How much the machine's process has on the disk.
+    /// Returns the total size of all files, in bytes.
     pub fn stored_bytes(&self) -> u64 {
         self.0.stored_bytes()
     }
 
-    /// The same of the files whose names begin with `prefix`.
+    /// Returns the total size in bytes of the files whose names begin with `prefix`.
     pub fn stored_bytes_in(&self, prefix: &str) -> u64 {
         let names = self.0.names.borrow();
         names.iter().filter(|(name, _)| name.starts_with(prefix)).map(|(_, inode)| inode.contents.borrow().len()).sum()
     }
 
-    /// Bytes that a power loss now could take.
+    /// Returns the number of unsynced bytes, which a power loss could discard.
     pub fn unsynced_bytes(&self) -> u64 {
         self.0.unsynced_bytes()
     }

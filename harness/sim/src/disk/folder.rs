@@ -1,4 +1,5 @@
-//! Changes to the folder from outside the process, as an operator or a backup tool makes them. All are durable at once.
+//! Changes to the data folder from outside the process, as made by an operator or a backup tool. They are durable
+//! immediately.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc};
 
@@ -7,7 +8,7 @@ use super::{Contents, Inode, NameChange, SimDiskControl};
 /// The operation number of a removal in the trace.
 const REMOVAL: u64 = 3;
 
-/// All files of a folder at one instant, as reads saw them.
+/// A point-in-time copy of all files in a folder, including unsynced data.
 pub struct FolderCopy(BTreeMap<String, Contents>);
 
 impl FolderCopy {
@@ -18,7 +19,7 @@ impl FolderCopy {
 }
 
 impl SimDiskControl {
-    /// Deletes a drawn file whose name begins with `prefix`, and returns its name. An open file stays usable.
+    /// Deletes a random file whose name begins with `prefix`, and returns its name. An open file stays usable.
     pub fn lose_file(&self, prefix: &str) -> Option<String> {
         let disk = &self.0;
         let mut names: Vec<String> =

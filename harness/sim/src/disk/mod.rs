@@ -1,18 +1,20 @@
-//! The simulated disk of one machine: a flat folder of files that a power loss may tear.
+//! The simulated disk of one machine: a flat folder of files, with torn writes on power loss.
 //!
-//! Models: a page cache in front of a platter. Writes are seen at once and are durable only after a sync, which takes
-//! time and covers what was written before it began ([`contents`]). Names are journalled: creations, renames and
-//! removals become durable in order, by a sync of names; a power loss keeps the first few of those not yet synced. Of
-//! each file it may catch the disk writing one sector, which then holds neither the new nor the old: what shared that
-//! sector is lost, though it was synced.
-//! Faults are set at run time ([`fault`]). A process kill loses nothing. Rot and misdirected writes are seen by the
-//! next read, as if the page cache had been evicted.
+//! It models a page cache in front of stable storage. Writes are visible immediately and are durable only after an
+//! fsync. An fsync takes time and covers the writes made before it began ([`contents`]). Killing the process loses no
+//! data.
 //!
-//! It holds so many bytes, without those of removed files that are still open.
+//! Directory changes (creations, renames and removals) are journalled. A directory fsync makes them durable in order,
+//! and a power loss keeps a prefix of the unsynced changes. An fsync of a file does not make its name durable.
 //!
-//! Does not model: the time that reads and writes take, write-back by itself (what is not synced is at the mercy of
-//! the draw at power loss), contention between operations, the order in which a disk writes sectors, a sync going
-//! on by itself after its process was killed. Making a file durable does not make its name durable.
+//! A power loss may corrupt one partly written sector per file, including synced data that shares the sector. Other
+//! faults are set at run time ([`fault`]). Bit rot and misdirected writes are visible to the next read, as if the page
+//! cache had been evicted.
+//!
+//! The disk has a fixed capacity. Removed files that are still open do not count towards it.
+//!
+//! Not modelled: read and write latency, background write-back (unsynced data survives a power loss at random instead),
+//! contention between operations, the order of sector writes, and an fsync that continues after its process is killed.
 
 mod contents;
 mod fault;
@@ -37,7 +39,7 @@ use warren_platform::{Disk, File, OpenMode};
 
 use super::{MachineId, TraceKind, dice::Dice, world::Shared};
 
-/// A file, whatever its name is now.
+/// A file's identity and contents, independent of its name.
 struct Inode {
     number: u64,
     contents: RefCell<Contents>,
@@ -45,7 +47,7 @@ struct Inode {
 
 type Names = BTreeMap<String, Rc<Inode>>;
 
-/// A change of names that a power loss may undo.
+/// A directory change. A power loss may undo it until the directory is fsynced.
 enum NameChange {
     Create(String, Rc<Inode>),
     Rename(String, String),
@@ -75,22 +77,23 @@ pub(super) struct DiskState {
     world: Rc<Shared>,
     dice: RefCell<Dice>,
     sync: Range<Duration>,
-    /// Bytes that a write cut short by a power loss ruins together.
+    /// The physical sector size in bytes. A write torn by a power loss corrupts a whole sector.
     sector: usize,
-    /// Bytes that it holds.
+    /// The capacity in bytes.
     size: u64,
     names: RefCell<Names>,
     durable_names: RefCell<Names>,
-    /// Since the last sync of names, oldest first.
+    /// Directory changes since the last directory fsync, oldest first.
     name_changes: RefCell<Vec<NameChange>>,
-    /// Changes that a sync of names has ever made durable: a sync under way counts from where it began.
+    /// The total number of directory changes made durable. An fsync in progress uses it to find the changes that it
+    /// covers.
     name_changes_synced: Cell<u64>,
     inodes: Cell<u64>,
     fault: RefCell<DiskFault>,
     waiting: RefCell<Vec<Waker>>,
     counters: Cell<DiskCounters>,
     policy: Cell<PowerLoss>,
-    /// Syncs to come of which one sector is to land elsewhere.
+    /// The number of upcoming fsyncs that will each write one sector to the wrong location.
     misdirections: Cell<u64>,
 }
 
@@ -102,7 +105,7 @@ enum Operation {
     Sync,
 }
 
-/// An operation that a stall holds. Counts the time also when its task is dropped.
+/// Tracks an operation blocked by a disk stall. Records the blocked time on drop, even if the task is cancelled.
 struct Hold<'a> {
     disk: &'a DiskState,
     is_sync: bool,
@@ -121,7 +124,7 @@ impl Drop for Hold<'_> {
 }
 
 impl DiskState {
-    /// A disk that is empty: how long it takes for a sync, its sectors and its size.
+    /// Creates an empty disk with the given fsync latency, sector size and capacity.
     pub(super) fn new(
         machine: MachineId,
         world: Rc<Shared>,
@@ -178,7 +181,7 @@ impl DiskState {
         }
     }
 
-    /// Waits out a stall, then fails if the disk is to fail.
+    /// Waits while the disk is stalled, then returns an error if the active fault makes `operation` fail.
     async fn admit(&self, operation: Operation) -> io::Result<()> {
         if self.is_held(operation) {
             let is_sync = operation == Operation::Sync;
@@ -212,7 +215,7 @@ impl DiskState {
         }
     }
 
-    /// Takes the time of a sync; then tells whether it failed.
+    /// Waits for the duration of an fsync. Returns `EIO` if the active fault makes fsyncs fail.
     async fn sync_latency(&self) -> io::Result<()> {
         self.admit(Operation::Sync).await?;
         let mut latency = self.dice.borrow_mut().duration(&self.sync);
@@ -227,7 +230,7 @@ impl DiskState {
         if !latency.is_zero() {
             self.world.sleep(latency).await;
         }
-        // The disk may have stalled meanwhile: what is not on the platter yet has to wait.
+        // The disk may have stalled during the sleep. The fsync cannot complete until the stall ends.
         self.admit(Operation::Sync).await?;
         self.count(|counters| counters.syncs += 1);
         if *self.fault.borrow() == DiskFault::FailSync {
@@ -238,7 +241,7 @@ impl DiskState {
     }
 
     fn rot(&self, count: u64) -> u64 {
-        // The order of the files must not depend on their addresses: that of their names does not.
+        // Iterate in name order, which is deterministic, unlike the order of memory addresses.
         let inodes: Vec<Rc<Inode>> = self.names.borrow().values().cloned().collect();
         let durable: Vec<u64> = inodes.iter().map(|inode| inode.contents.borrow().durable_bytes()).collect();
         let total: u64 = durable.iter().sum();
@@ -265,7 +268,7 @@ impl DiskState {
         self.misdirections.set(count);
     }
 
-    /// A sync has reached the platter, all of it in its place or not.
+    /// Completes an fsync, and misdirects one of its sectors if that fault is active.
     fn end_sync(&self, inode: &Inode, plan: SyncPlan) {
         let mut contents = inode.contents.borrow_mut();
         let misdirections = self.misdirections.get();
@@ -313,7 +316,7 @@ impl DiskState {
         self.names.borrow().values().map(|inode| inode.contents.borrow().len()).sum()
     }
 
-    /// Whether the file may grow to `len` bytes.
+    /// Fails with `ENOSPC` if growing the file to `len` bytes would exceed the disk's capacity.
     fn admit_growth(&self, inode: &Inode, len: u64) -> io::Result<()> {
         let growth = len.saturating_sub(inode.contents.borrow().len());
         if self.size == u64::MAX || growth == 0 || self.stored_bytes() + growth <= self.size {
@@ -327,7 +330,7 @@ impl DiskState {
         self.names.borrow().values().map(|inode| inode.contents.borrow().unsynced_bytes()).sum()
     }
 
-    /// The power goes: the folder is from now on what the platter holds.
+    /// Simulates a power loss. Only the data that reached stable storage remains.
     pub(super) fn lose_power(&self) {
         let torn = self.policy.get() == PowerLoss::Torn;
         let mut dice = self.dice.borrow_mut();
@@ -340,7 +343,7 @@ impl DiskState {
         }
         self.name_changes_synced.set(self.name_changes_synced.get() + total);
         let mut names = self.names.borrow_mut();
-        // Files that only the page cache knew are lost with all they held.
+        // A file without a durable directory entry is lost entirely.
         let mut loss = Loss::default();
         for (name, inode) in names.iter() {
             if !durable.values().any(|kept| kept.number == inode.number) {
@@ -429,7 +432,7 @@ impl Disk for SimDisk {
 
     async fn sync_names(&self) -> io::Result<()> {
         let disk = &self.0;
-        // Positions in the whole history of changes, because another sync may end before this one.
+        // Use absolute positions in the sequence of directory changes, because a concurrent fsync may finish first.
         let goal = disk.name_changes_synced.get() + disk.name_changes.borrow().len() as u64;
         if let Err(error) = disk.sync_latency().await {
             disk.trace(TraceKind::DiskFailed, 0, error.raw_os_error().unwrap_or(0) as u64);
@@ -485,7 +488,7 @@ impl File for SimFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        // What counts is the file at the time of the call, also when a stall holds the call.
+        // The fsync covers the file as of this call, even if a stall delays it.
         let plan = self.inode.contents.borrow().begin_sync();
         match self.disk.sync_latency().await {
             Ok(()) => {

@@ -1,6 +1,7 @@
-//! The sectors of a file that the platter does not hold in their newest form.
+//! Tracks the sectors of a file that have unsynced changes.
 //!
-//! They are kept as extents of neighbours with the same past, so that a write costs the same however long it is.
+//! Adjacent sectors with the same write history form one extent, so the bookkeeping cost of a write does not depend on
+//! its length.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -8,32 +9,32 @@ use bytes::Bytes;
 
 use super::SECTOR_BYTES;
 
-/// Neighbouring sectors with some content.
+/// A range of consecutive sectors and their content.
 #[derive(Clone, Debug)]
 pub(super) struct Span {
     pub(super) sectors: Range<u64>,
-    /// Zeros follow where it ends early, as behind the end of a growing log.
+    /// May be shorter than `sectors`, for example past the end of a growing log. The missing bytes are zeros.
     bytes: Bytes,
 }
 
 impl Span {
-    /// A copy of these sectors of a file.
+    /// Copies `sectors` from `file`.
     pub(super) fn of(file: &[u8], sectors: Range<u64>) -> Self {
         let at = |sector: u64| file.len().min(sector as usize * SECTOR_BYTES);
         Self { bytes: Bytes::copy_from_slice(&file[at(sectors.start)..at(sectors.end)]), sectors }
     }
 
-    /// Some of its sectors.
+    /// Returns the part of this span that covers `sectors`.
     pub(super) fn part(&self, sectors: Range<u64>) -> Self {
         Self { bytes: self.bytes.slice(self.at(sectors.start)..self.at(sectors.end)), sectors }
     }
 
-    /// One of its sectors, without the zeros that may follow.
+    /// Returns one sector's bytes, without zero padding.
     pub(super) fn sector(&self, sector: u64) -> &[u8] {
         &self.bytes[self.at(sector)..self.at(sector + 1)]
     }
 
-    /// Its size in bytes, with the zeros.
+    /// Returns the span's size in bytes, including zero padding.
     pub(super) fn size(&self) -> u64 {
         (self.sectors.end - self.sectors.start) * SECTOR_BYTES as u64
     }
@@ -46,13 +47,14 @@ impl Span {
 /// Unsynced sectors that were written together.
 #[derive(Clone, Debug)]
 pub(super) struct Extent {
-    /// What the platter holds.
+    /// The content of these sectors on stable storage.
     pub(super) durable: Span,
-    /// The state of the file that `durable` is from: a sync may bring a newer one, never an older one.
+    /// The file version that `durable` belongs to. An fsync may only increase it.
     pub(super) durable_version: u64,
-    /// The newest write to the sectors.
+    /// The file version of the latest write to these sectors.
     pub(super) version: u64,
-    /// A sync failed on it. The pages count as clean, so that no later sync writes them, unless they are written again.
+    /// Whether an fsync of this extent failed. Its pages count as clean, so later fsyncs skip them until they are
+    /// rewritten.
     pub(super) dropped: bool,
 }
 
@@ -62,22 +64,22 @@ impl Extent {
     }
 }
 
-/// Extents by their first sectors. No two overlap.
+/// Non-overlapping unsynced extents, keyed by their first sector.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unsynced(BTreeMap<u64, Extent>);
 
 impl Unsynced {
-    /// In the order of the file.
+    /// Returns the extents in file order.
     pub(super) fn extents(&self) -> impl Iterator<Item = &Extent> {
         self.0.values()
     }
 
-    /// The extent that `sector` is in.
+    /// Returns the extent that contains `sector`.
     pub(super) fn get(&self, sector: u64) -> Option<&Extent> {
         self.0.range(..=sector).next_back().map(|(_, extent)| extent).filter(|it| it.sectors().contains(&sector))
     }
 
-    /// Before `sectors` of `file` change, which makes its `version`: keeps what the platter holds of them.
+    /// Marks `sectors` as written at `version` and saves their durable content. Call it before changing `file`.
     pub(super) fn write(&mut self, file: &[u8], sectors: Range<u64>, version: u64) {
         self.split(sectors.start);
         self.split(sectors.end);
@@ -96,14 +98,15 @@ impl Unsynced {
         }
     }
 
-    /// Lets `stays` change what is unsynced of `sectors`, and say whether it still is.
+    /// Calls `keep` on each extent within `sectors`, and removes those for which it returns `false`. `keep` may modify
+    /// the extent.
     pub(super) fn retain(&mut self, sectors: Range<u64>, mut stays: impl FnMut(&mut Extent) -> bool) {
         self.split(sectors.start);
         self.split(sectors.end);
         self.0.extract_if(sectors, |_, extent| !stays(extent)).for_each(drop);
     }
 
-    /// Lets an extent begin at `sector`, if one reaches across it.
+    /// Splits the extent that contains `sector`, if any, so that a new extent begins there.
     fn split(&mut self, sector: u64) {
         let Some((_, front)) = self.0.range_mut(..sector).next_back() else { return };
         let Range { start, end } = front.sectors();

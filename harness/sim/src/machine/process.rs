@@ -1,4 +1,4 @@
-//! One life of a machine's process: its tasks, and what the runtime polls in their place.
+//! A simulated process and its tasks, from start to exit.
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
@@ -18,15 +18,15 @@ use super::{
     Machine,
 };
 
-/// One life of a machine's process.
+/// One incarnation of a machine's process. A restart creates a new `Process`.
 pub(crate) struct Process {
     pub(crate) machine: Rc<Machine>,
     alive: Cell<bool>,
     tasks: RefCell<BTreeMap<u64, Rc<Task>>>,
     tasks_spawned: Cell<u64>,
-    /// The process is told to end.
+    /// Notified when a graceful shutdown is requested.
     stop: Notify,
-    /// Bytes of messages in its memory, as it says itself.
+    /// The bytes of messages held in memory, as reported by the process.
     pub(crate) holds: Cell<u64>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Process {
 struct Task {
     future: RefCell<Option<LocalBoxFuture<'static, ()>>>,
     abort: OnceCell<AbortHandle>,
-    /// Of its shell, as of the last poll.
+    /// The waker from the latest poll of this task's [`TaskWrapper`].
     waker: RefCell<Option<Waker>>,
     turn: Rc<Turn>,
 }
@@ -91,7 +91,7 @@ impl Process {
         }
     }
 
-    /// Drops all tasks, but for the one that is being polled: that one is dropped when its poll returns.
+    /// Drops all tasks. A task that is currently being polled is dropped when its poll returns.
     pub(super) fn end(&self) {
         self.alive.set(false);
         let tasks = mem::take(&mut *self.tasks.borrow_mut());
@@ -105,7 +105,8 @@ impl Process {
     }
 }
 
-/// What the runtime polls in place of the task: nothing when the process is dead or paused.
+/// The future that the runtime polls for a task. It does not poll the task while the process is paused or after it has
+/// ended.
 struct Shell {
     process: Rc<Process>,
     number: u64,

@@ -1,8 +1,8 @@
-//! What every machine gave to the wire, with what became of it, for those who want to look at packets.
+//! Packet capture: every segment sent on the simulated network, with its outcome.
 //!
-//! It sees each segment once, where it leaves its sender, as a tool that captures on every sender's network card
-//! would: the lost ones too, and a doubled one once. Capturing draws no dice and adds nothing to the trace, so that a
-//! run does not know whether it is captured. What a machine says to itself does not go over the wire and is not here.
+//! Each segment is recorded once, as it leaves the sender. The capture therefore includes lost segments, and lists
+//! duplicated segments once. Loopback traffic is not captured. Capturing draws no random numbers and adds no trace
+//! events, so it does not affect the run.
 
 use bytes::Bytes;
 use ferret_history::Nanos;
@@ -10,34 +10,34 @@ use ferret_history::Nanos;
 use super::{Segment, segment::SegmentKind};
 use crate::MachineId;
 
-/// A segment as it left its sender. Positions count the bytes of one direction of a stream from 0; its end is one more.
+/// A captured segment. Positions are zero-based byte offsets in one direction of a stream. The FIN takes one position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Packet {
     pub sent: Nanos,
     pub from: MachineId,
     pub to: MachineId,
-    /// The sender's end of the connection, unique in the world; 0: it has none.
+    /// The sender's connection id, unique in the simulation. 0 if the sender has no such connection.
     pub source: u64,
-    /// The receiver's end; 0: the sender does not know it yet.
+    /// The receiver's connection id. 0 if the sender does not know it yet.
     pub destination: u64,
     pub word: Word,
-    /// Of the first byte of the payload, or of the one that will come next.
+    /// The stream position of the first payload byte or, without a payload, of the next byte to be sent.
     pub position: u64,
-    /// Everything of the other direction before this position has arrived.
+    /// The cumulative acknowledgement: the sender has received all bytes before this position.
     pub acknowledged: u64,
-    /// Up to this position of the other direction, the sender has room.
+    /// The stream position at which the sender's receive window ends.
     pub window_end: u64,
     pub payload: Bytes,
-    /// The direction ends after the payload.
+    /// The FIN flag: the sender has no more data after this payload.
     pub fin: bool,
     /// A keep-alive or a window probe.
     pub probe: bool,
     pub fate: Fate,
-    /// The link carried it twice.
+    /// Whether the link duplicated this packet.
     pub doubled: bool,
 }
 
-/// What a packet says besides its payload.
+/// The TCP type of a captured packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Word {
     /// Opens a connection to this port.
@@ -50,7 +50,7 @@ pub enum Word {
 }
 
 impl Packet {
-    /// Counts its times from `zero`.
+    /// Makes the packet's timestamps relative to `zero`.
     pub fn count_from(&mut self, zero: Nanos) {
         self.sent = self.sent.since(zero);
         if let Fate::Arrived(at) = &mut self.fate {
@@ -59,16 +59,16 @@ impl Packet {
     }
 }
 
-/// What became of a packet.
+/// Whether a captured packet arrived, or why it did not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// The run ended first.
+    /// The packet was still in flight when the run ended.
     UnderWay,
     Arrived(Nanos),
     Lost,
-    /// By a cut, when it was sent or while it was under way.
+    /// Dropped because the link was cut when the packet was sent or while it was in flight.
     Cut,
-    /// There was no room at a bottleneck.
+    /// Dropped because the queue of a bandwidth-limited link was full.
     Overflowed,
     /// The receiver had no power.
     Unheard,
@@ -78,7 +78,7 @@ pub enum Fate {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CaptureIndex(usize);
 
-/// All packets so far.
+/// All packets captured so far.
 #[derive(Default)]
 pub(super) struct Capture(Vec<Packet>);
 
@@ -109,7 +109,7 @@ impl Capture {
         CaptureIndex(self.0.len() - 1)
     }
 
-    /// Of a doubled packet, the copy that arrives first counts, and then any that does.
+    /// Records a packet's outcome. For a duplicated packet, the first arrival of either copy takes precedence.
     pub(super) fn fate(&mut self, index: CaptureIndex, fate: Fate) {
         let known = &mut self.0[index.0].fate;
         if !matches!(known, Fate::Arrived(_)) {

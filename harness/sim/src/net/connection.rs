@@ -1,13 +1,17 @@
-//! One end of a reliable byte stream, as a state machine: segments and timers go in, segments and wake-ups come out.
+//! One endpoint of a TCP-like connection, as a state machine. Its inputs are segments and timers, and its outputs are
+//! segments and wake-ups.
 //!
-//! Models what an application can see of TCP: three-way handshake, ordered bytes, cumulative acknowledgement (delayed
-//! and piggybacked), reassembly, retransmission with exponential backoff, fast retransmission after three duplicate
-//! acknowledgements, flow control with zero-window probes, half-close, reset, keep-alive, connect and user timeouts.
+//! It models the TCP behaviour that applications can observe: three-way handshake, ordered bytes, cumulative
+//! acknowledgement (delayed and piggybacked), reassembly, retransmission with exponential backoff, fast retransmit
+//! after three duplicate acknowledgements, flow control with zero-window probes, half-close, reset, keep-alive, and
+//! connect and user timeouts.
 //!
-//! Does not model: congestion control, selective acknowledgement, Nagle's algorithm, TIME_WAIT, urgent data, and the
-//! MTU (a segment carries up to 32 KiB, because each datagram costs the simulation time and loss per segment is what
-//! matters to applications). Positions start at 0 in every connection; connection numbers are unique in the world, so
-//! that a stale segment never matches a later life, as TCP's random initial numbers make all but certain.
+//! Not modelled: congestion control, selective acknowledgement, Nagle's algorithm, TIME_WAIT, urgent data and the MTU.
+//! A segment carries up to 32 KiB, because each datagram costs simulation time and only loss per segment matters to
+//! applications.
+//!
+//! Sequence numbers start at 0. Connection ids are never reused, so a stale segment cannot match a later connection.
+//! TCP achieves this with random initial sequence numbers.
 
 mod sending;
 
@@ -23,9 +27,9 @@ use super::{
 };
 use crate::MachineId;
 
-/// Duplicate acknowledgements that count as a loss.
+/// The number of duplicate acknowledgements that triggers a fast retransmit.
 const DUPLICATE_ACKS: u32 = 3;
-/// Backoff doubles at most this often (the cap on the timeout comes first).
+/// The maximum number of times that the retransmission timeout doubles. The timeout's upper limit is reached first.
 const BACKOFF_MAX: u32 = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,21 +39,21 @@ pub(super) enum Phase {
     Established,
 }
 
-/// Who reads and writes this end.
+/// The current owner of a connection endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
     /// In the backlog of a listener.
     Backlog,
     /// A stream of the process.
     Stream,
-    /// Nobody any more: what is left is delivered, then it vanishes.
+    /// The process has closed the socket. The kernel sends the remaining data and then removes the connection.
     Orphan,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Closing {
     Open,
-    /// To be sent after the last byte.
+    /// The FIN will be sent after the last pending byte.
     FinQueued,
     FinSent,
 }
@@ -60,7 +64,7 @@ struct InFlight {
     payload: Bytes,
     fin: bool,
     sent_at: u64,
-    /// Its acknowledgement says nothing about the round trip (Karn's rule).
+    /// Retransmitted segments are excluded from round-trip time measurement (Karn's algorithm).
     retransmitted: bool,
 }
 
@@ -77,13 +81,13 @@ pub(super) struct Connection {
     pub(super) peer_id: ConnectionId,
     pub(super) phase: Phase,
     pub(super) owner: Owner,
-    /// The port dialled.
+    /// The port of the listener that the connection was made to.
     pub(super) port: u16,
-    /// Why the stream is dead, once it is.
+    /// The error that ended the connection, if any.
     pub(super) error: Option<io::ErrorKind>,
-    /// The peer is to be told of the reset, then this end vanishes.
+    /// Whether a reset must be sent to the peer, after which this endpoint is removed.
     reset_due: bool,
-    /// The time when the handshake fails, or an orphan is given up.
+    /// The deadline for completing the handshake, or for closing an orphaned connection.
     give_up_at: u64,
 
     /// Written, not yet sent.
@@ -97,13 +101,13 @@ pub(super) struct Connection {
     syn_due: bool,
     retransmit_due: bool,
     probe_due: bool,
-    /// Losses up to this position are being repaired.
+    /// During loss recovery, the position that the peer must acknowledge for recovery to end.
     recover_until: Option<u64>,
     duplicate_acks: u32,
     smoothed_rtt: Option<(u64, u64)>,
     timeout: u64,
     backoff: u32,
-    /// Retransmission, or window probe when nothing is in flight.
+    /// When to retransmit, or to send a window probe if nothing is in flight.
     timeout_at: Option<u64>,
     /// The last time when the peer acknowledged something new, or when there was nothing to acknowledge.
     progress_at: u64,
@@ -114,14 +118,14 @@ pub(super) struct Connection {
 
     pub(super) read_waker: Option<Waker>,
     pub(super) write_waker: Option<Waker>,
-    /// Whether the stack has it on its list of connections to flush.
+    /// Whether this connection is on the stack's list of connections to flush.
     pub(super) dirty: bool,
-    /// The timer that the stack holds for it.
+    /// The deadline of this connection's entry in the stack's timer set.
     pub(super) scheduled: Option<u64>,
 }
 
 impl Connection {
-    /// A new connection: `peer_id` is zero for the end that dials.
+    /// Creates an endpoint. The peer's connection id is zero if this side initiates the connection.
     pub(super) fn new(
         id: ConnectionId,
         machine: MachineId,
@@ -169,12 +173,12 @@ impl Connection {
         }
     }
 
-    /// Takes in a segment meant for this end. What it causes to be said is said by the next [`Self::flush`].
+    /// Handles an incoming segment. The next [`Self::flush`] sends any reply.
     pub(super) fn receive(&mut self, now: u64, segment: Segment, config: &StreamConfig, wakes: &mut Vec<Waker>) {
         self.heard_at = now;
         match segment.kind {
             SegmentKind::Reset => self.receive_reset(wakes),
-            // A repeated SYN: the answer was lost.
+            // A retransmitted SYN means that our SYN-ACK was lost.
             SegmentKind::Syn => self.syn_due |= self.phase == Phase::SynReceived,
             SegmentKind::SynAck if self.phase == Phase::SynSent => {
                 self.peer_id = segment.source;
@@ -206,7 +210,7 @@ impl Connection {
     }
 
     fn receive_reset(&mut self, wakes: &mut Vec<Waker>) {
-        // Both sides have said goodbye, and ours was the end that forgot last: nothing was lost.
+        // Both sides have sent a FIN and the peer has already removed its endpoint, so this reset loses no data.
         if self.received.is_finished() && self.closing == Closing::FinSent {
             self.in_flight.clear();
             self.in_flight_bytes = 0;
@@ -233,7 +237,7 @@ impl Connection {
                 self.in_flight_bytes -= first.payload.len();
                 self.in_flight.pop_front();
             }
-            // Segments that were merged for a repetition may be acknowledged in part.
+            // Segments that were merged for retransmission may be partially acknowledged.
             if let Some(first) = self.in_flight.front_mut().filter(|first| first.sequence < acknowledged) {
                 let known = (acknowledged - first.sequence) as usize;
                 first.payload = first.payload.slice(known..);
@@ -247,7 +251,7 @@ impl Connection {
             self.backoff = 0;
             self.duplicate_acks = 0;
             self.recover_until = self.recover_until.filter(|until| acknowledged < *until);
-            // More was lost than the one that has just been repaired.
+            // A partial acknowledgement during recovery means that the next segment was lost too.
             self.retransmit_due = self.recover_until.is_some();
             self.timeout_at = (!self.in_flight.is_empty()).then(|| now + self.current_timeout(config));
             wakes.extend(self.write_waker.take());
@@ -265,7 +269,7 @@ impl Connection {
         }
     }
 
-    /// RFC 6298, with the configured floor.
+    /// Updates the round-trip estimate and the retransmission timeout as in RFC 6298, within the configured limits.
     fn measure(&mut self, round_trip: u64, config: &StreamConfig) {
         let (smoothed, variance) = match self.smoothed_rtt {
             None => (round_trip, round_trip / 2),
@@ -289,14 +293,14 @@ impl Connection {
             return;
         }
         if self.owner == Owner::Orphan && !segment.payload.is_empty() && segment.sequence >= self.received.next() {
-            // Nobody will ever read it: the peer must know.
+            // The socket is closed and the data will never be read, so reset the connection.
             self.reset_due = true;
         } else if self.received.take(now, segment, config) {
             wakes.extend(self.read_waker.take());
         }
     }
 
-    /// Lets time pass.
+    /// Handles all timers that have expired by `now`.
     pub(super) fn expire(&mut self, now: u64, config: &StreamConfig, wakes: &mut Vec<Waker>) {
         if self.error.is_some() {
             return;
@@ -336,7 +340,7 @@ impl Connection {
         (self.heard_at + nanos(config.keep_alive_idle)).max(self.probed_at + nanos(config.keep_alive_interval))
     }
 
-    /// When [`Self::expire`] has something to do, at the latest. `None`: it never will without a further event.
+    /// Returns when [`Self::handle_timers`] must next be called, or `None` if no timer is pending.
     pub(super) fn deadline(&self, config: &StreamConfig) -> Option<u64> {
         if self.error.is_some() {
             return None;
@@ -350,7 +354,7 @@ impl Connection {
         Some(others.into_iter().flatten().fold(standing, u64::min))
     }
 
-    /// The stream is dead from now on, for this end. What has arrived can still be read.
+    /// Fails this endpoint with `error`. Data that was already received can still be read.
     pub(super) fn fail(&mut self, error: io::ErrorKind, wakes: &mut Vec<Waker>) {
         if self.error.is_some() {
             return;
@@ -370,7 +374,7 @@ impl Connection {
         wakes.extend(self.write_waker.take());
     }
 
-    /// Copies what has arrived into `buffer`; `None` when there is nothing yet, 0 at the end of the stream.
+    /// Reads received data into `buffer`. Returns `None` if the read would block, and 0 at the end of the stream.
     pub(super) fn read(
         &mut self,
         buffer: &mut tokio::io::ReadBuf<'_>,
@@ -386,7 +390,7 @@ impl Connection {
         self.received.is_finished().then_some(Ok(0))
     }
 
-    /// Takes as much of `bytes` as there is room for; `None` when there is none.
+    /// Appends as much of `bytes` as fits in the send buffer. Returns `None` if the buffer is full.
     pub(super) fn write(&mut self, bytes: &[u8], config: &StreamConfig) -> Option<io::Result<usize>> {
         if let Some(error) = self.error {
             return Some(Err(error.into()));
@@ -403,20 +407,20 @@ impl Connection {
         Some(Ok(count))
     }
 
-    /// Whether a [`Self::flush`] would say something, or has a timer to start.
+    /// Returns whether [`Self::flush`] would send a segment or start a timer.
     pub(super) fn wants_flush(&self) -> bool {
         let sendable = self.send_next < self.peer_window_end || self.timeout_at.is_none();
         self.received.is_ack_due() || self.closing == Closing::FinQueued || (!self.pending.is_empty() && sendable)
     }
 
-    /// No more will be written.
+    /// Shuts down the write side by queueing a FIN.
     pub(super) fn finish(&mut self) {
         if self.closing == Closing::Open {
             self.closing = Closing::FinQueued;
         }
     }
 
-    /// The owner is gone: a reset if it left something unread, else a polite end.
+    /// Closes the socket for its owner. Sends a reset if there is unread data, and a FIN otherwise.
     pub(super) fn orphan(&mut self, now: u64, config: &StreamConfig) {
         let unread = self.received.has_unread();
         self.owner = Owner::Orphan;
@@ -425,20 +429,20 @@ impl Connection {
         self.received.discard();
         match self.phase {
             Phase::Established if !unread => self.finish(),
-            // A SYN without an answer needs no reset: its answer will get one.
+            // An unanswered SYN needs no reset now. The stack replies with a reset if the SYN-ACK arrives.
             Phase::SynSent => self.error = Some(io::ErrorKind::ConnectionAborted),
             _ => self.reset_due = true,
         }
     }
 
-    /// The owner is gone and wants the peer to notice: a reset in any case.
+    /// Closes the socket with a reset, even if there is no unread data.
     pub(super) fn abandon(&mut self, now: u64) {
         self.owner = Owner::Orphan;
         self.give_up_at = now;
         self.reset_due = true;
     }
 
-    /// Whether nothing is left to be done or told.
+    /// Returns whether the endpoint has no owner and nothing left to send, so that it can be removed.
     pub(super) fn is_over(&self) -> bool {
         let closed = self.received.is_finished() && self.closing == Closing::FinSent && self.in_flight.is_empty();
         self.owner == Owner::Orphan

@@ -1,23 +1,24 @@
-//! Segments on their way between machines: when each arrives.
+//! Schedules the arrival of segments that are in transit between machines.
 //!
-//! Models the basic latency of the network: every segment draws its own, which reorders them a little.
+//! This models the base latency of the network. Each segment gets its own random latency, which causes slight
+//! reordering.
 
 use std::{cmp::Reverse, collections::BinaryHeap, ops::Range, task::Waker, time::Duration};
 
 use crate::{MachineId, dice::Dice};
 
-/// The rate of the exponential distribution that latencies are drawn from, over the width of their range: about one in
-/// 150 would lie beyond it, and has the most there is.
+/// The rate of the exponential latency distribution, relative to the width of the latency range. About 1 sample in 150
+/// exceeds the range and is clamped to its maximum.
 const RATE: f64 = 5.0;
 
-/// Whatever has left a machine and has not arrived.
+/// The segments that have been sent and have not arrived yet.
 pub(crate) struct Flight {
     dice: Dice,
     latency: Range<Duration>,
-    /// By the time of arrival and the order of departure: tokens with their receivers.
+    /// A min-heap of (arrival time, send order, token, receiver).
     airborne: BinaryHeap<Reverse<(u64, u64, u64, MachineId)>>,
     departed: u64,
-    /// Of whoever lets them arrive.
+    /// The waker of the task that delivers segments.
     carrier: Option<Waker>,
 }
 
@@ -26,7 +27,7 @@ impl Flight {
         Self { dice, latency, airborne: BinaryHeap::new(), departed: 0, carrier: None }
     }
 
-    /// Sends off the segment with `token`.
+    /// Schedules the segment with `token` to arrive after a random latency.
     pub(crate) fn depart(&mut self, now: u64, token: u64, to: MachineId) {
         let due = now + self.draw().as_nanos() as u64;
         let is_first = self.next().is_none_or(|next| due < next);
@@ -37,25 +38,25 @@ impl Flight {
         }
     }
 
-    /// The next segment that is there by `now`: its token and receiver.
+    /// Removes the next segment that is due by `now`, and returns its token and receiver.
     pub(crate) fn arrive(&mut self, now: u64) -> Option<(u64, MachineId)> {
         self.next().filter(|due| *due <= now)?;
         self.airborne.pop().map(|Reverse((_, _, token, to))| (token, to))
     }
 
-    /// When the next one arrives.
+    /// Returns the arrival time of the next segment.
     pub(crate) fn next(&self) -> Option<u64> {
         self.airborne.peek().map(|Reverse((due, ..))| *due)
     }
 
-    /// Who is to be woken when something is to arrive sooner than all else.
+    /// Registers the waker to call when a new segment is due before all the others.
     pub(crate) fn set_carrier(&mut self, waker: &Waker) {
         if !self.carrier.as_ref().is_some_and(|carrier| carrier.will_wake(waker)) {
             self.carrier = Some(waker.clone());
         }
     }
 
-    /// Whole milliseconds above the least there is.
+    /// Returns a random latency: the minimum plus a whole number of milliseconds.
     fn draw(&mut self) -> Duration {
         let Range { start, end } = self.latency;
         let share = self.dice.exponential() / RATE;

@@ -1,80 +1,81 @@
-//! One direction between two machines: what it does to a segment, and the counts of that.
+//! A one-way link between two machines, with its impairments and their counters.
 //!
-//! Models: a cut, loss and duplication by chance, added latency with jitter, a share of segments that is held back so
-//! that later ones overtake it, and a bottleneck of so many bytes per second with a bounded queue in front of it, which
-//! drops what finds no room. Does not model: queues that several links share, priorities, a route that changes
-//! direction by direction over time, corrupted payloads (TCP's checksum turns those into losses). The streams above
-//! have no congestion control: behind a bottleneck they repeat more than TCP would, and get less through.
+//! It models cuts, random loss and duplication, added latency with jitter, reordering by delaying a fraction of the
+//! segments, and a bandwidth limit with a bounded tail-drop queue.
+//!
+//! Not modelled: queues shared between links, priorities, route changes and corrupted payloads (TCP's checksum turns
+//! those into losses). Simulated streams have no congestion control, so under a bandwidth limit they retransmit more
+//! than TCP and have lower throughput.
 
 use std::{ops::Range, time::Duration};
 
 use crate::dice::Dice;
 
-/// What a segment needs on the wire beyond its payload: about what IP and TCP need.
+/// The overhead per segment, roughly the size of the IP and TCP headers.
 const HEADER_BYTES: u64 = 40;
 
-/// What holds a segment up for less than this is not felt, and not counted: latencies come in whole milliseconds.
+/// Shorter delays are not counted as fault effects, because latencies have a resolution of one millisecond.
 const FELT: Duration = Duration::from_millis(1);
 
-/// A share of segments that is held back.
+/// Reorders segments by delaying a fraction of them.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Reorder {
-    /// Probability that a segment is held back.
+    /// The probability that a segment is delayed.
     pub share: f64,
-    /// How long, on top of all other latency.
+    /// The range of the delay, in addition to all other latency.
     pub delay: Range<Duration>,
 }
 
-/// A bottleneck.
+/// A bandwidth limit with a bounded queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bandwidth {
-    /// At least 1. Headers count, 40 bytes per segment.
+    /// The rate limit, at least 1. It includes 40 header bytes per segment.
     pub bytes_per_second: u64,
-    /// Room for bytes that wait their turn; a segment that finds less is dropped, unless nothing waits.
+    /// The queue capacity in bytes. A segment that does not fit is dropped, unless the queue is empty.
     pub queue_bytes: u64,
 }
 
-/// What one direction of a link has done so far.
+/// Segment counters for one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LinkCounters {
-    /// Segments handed to the link, without doublings.
+    /// Segments sent on the link, excluding duplicates.
     pub sent: u64,
     /// Segments that reached a machine with power.
     pub delivered: u64,
-    /// Dropped by a cut.
+    /// Segments dropped because the link was cut.
     pub cut: u64,
-    /// Lost by chance.
+    /// Segments dropped by random loss.
     pub lost: u64,
     pub duplicated: u64,
-    /// Segments with added latency of a millisecond or more, and the sum of all.
+    /// Segments with at least 1 ms of added latency. `delayed_for` is the total added latency.
     pub delayed: u64,
     pub delayed_for: Duration,
-    /// Segments held back, for a millisecond or more, so that others overtake them.
+    /// Segments that the reordering impairment delayed by at least 1 ms.
     pub held_back: u64,
     /// Segments that arrived after one that was sent later, for whatever reason.
     pub overtaken: u64,
-    /// Segments that waited at the bottleneck for a millisecond or more, and the sum of all waits.
+    /// Segments that the bandwidth limit delayed by at least 1 ms. `queued_for` is the total wait.
     pub queued: u64,
     pub queued_for: Duration,
-    /// Dropped because the bottleneck's queue was full.
+    /// Segments dropped because the bandwidth limit's queue was full.
     pub overflowed: u64,
 }
 
-/// What holds segments up; most links have nothing of it.
+/// The impairments that delay a link's segments. Most links have none.
 #[derive(Default)]
 struct Delays {
     latency: Range<Duration>,
     reorder: Option<Reorder>,
     bandwidth: Option<Bandwidth>,
-    /// When the bottleneck will have passed on all that waits.
+    /// The time at which the bandwidth limit's queue will be empty.
     busy_until: u64,
 }
 
 pub(super) struct Link {
     pub(super) is_cut: bool,
-    /// Packets with a lower number were under way when a cut began.
+    /// Packets with a lower number were sent before the latest cut, and are dropped on arrival.
     pub(super) barrier: u64,
-    /// The highest number that has arrived, plus one.
+    /// The highest packet number that has arrived, plus one.
     pub(super) arrived_next: u64,
     pub(super) loss: f64,
     pub(super) duplicate: f64,
@@ -108,7 +109,7 @@ impl Link {
     pub(super) fn set_bandwidth(&mut self, bandwidth: Option<Bandwidth>) {
         let delays = self.delays.get_or_insert_default();
         delays.bandwidth = bandwidth;
-        // What already waits keeps its time; what comes after it does not wait for it.
+        // Queued segments keep their scheduled times. New segments do not wait behind them.
         delays.busy_until = 0;
         self.tidy();
     }
@@ -117,7 +118,7 @@ impl Link {
         self.delays.take_if(|it| it.latency == Range::default() && it.reorder.is_none() && it.bandwidth.is_none());
     }
 
-    /// How many nanoseconds a segment with `payload` bytes is held up; `None`: the bottleneck drops it.
+    /// Returns the added delay in nanoseconds for a segment with `payload` bytes, or `None` if the full queue drops it.
     pub(super) fn hold_up(&mut self, now: u64, payload: usize, dice: &mut Dice) -> Option<u64> {
         let Some(delays) = &mut self.delays else { return Some(0) };
         let counters = &mut self.counters;

@@ -1,9 +1,12 @@
-//! The simulated network: reliable streams over datagrams, and what can go wrong below them.
+//! The simulated network: TCP-like streams over unreliable datagrams.
 //!
-//! [`wire`] carries segments between machines; [`link`] is one direction of it, which loses, delays, cuts and doubles
-//! them; [`flight`] is what is under way; [`connection`] is one end of a stream
-//! ([`reassembly`] its receiving half); [`stack`] is all ends of a machine; [`stream`] is what a process holds of it;
-//! [`capture`] is a record of the wire for those who look at packets.
+//! - [`wire`] carries segments between machines.
+//! - [`link`] is one direction between two machines, and can drop, delay and duplicate segments.
+//! - [`transit`] schedules the arrival of segments.
+//! - [`connection`] is one endpoint of a stream, and [`reassembly`] is its receiving half.
+//! - [`stack`] holds all endpoints of a machine.
+//! - [`stream`] is the socket API for processes.
+//! - [`capture`] records packets for inspection.
 
 mod capture;
 mod connection;
@@ -26,31 +29,31 @@ pub use stream::{SimListener, SimStream};
 pub(super) use stream::{connect, listen};
 pub(super) use wire::{Arrival, Departure, Wire};
 
-/// One end of a connection, unique in the world and for ever. Zero is nobody.
+/// Identifies a connection endpoint. Ids are never reused within a simulation. Zero means no endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConnectionId(pub(crate) u64);
 
-/// How the streams of all machines behave. The defaults are Linux's, with the keep-alive and the user timeout that
-/// Warren sets on its sockets; by itself Linux gives up on a connection only after a quarter of an hour.
+/// The TCP settings of all machines. The defaults are those of Linux, plus the keep-alive and user timeout that Warren
+/// sets on its sockets. Without these, Linux takes 15 minutes to time out a connection.
 #[derive(Clone, Debug)]
 pub struct StreamConfig {
     /// Retransmission timeout before the first round trip was measured.
     pub timeout_initial: Duration,
     pub timeout_min: Duration,
-    /// Backoff doubles the timeout up to this.
+    /// The upper limit of the retransmission timeout under exponential backoff.
     pub timeout_max: Duration,
-    /// A dial without any answer fails with `TimedOut` after this.
+    /// An unanswered connection attempt fails with `TimedOut` after this time.
     pub connect_timeout: Duration,
     /// A stream fails with `TimedOut` when sent data stays unacknowledged, or the peer silent, for this long.
     pub user_timeout: Duration,
-    /// A silent peer is probed after this, then once per interval.
+    /// The idle time before the first keep-alive probe. Further probes follow every `keep_alive_interval`.
     pub keep_alive_idle: Duration,
     pub keep_alive_interval: Duration,
-    /// How long an acknowledgement waits for data to travel with.
+    /// How long an acknowledgement may be delayed in order to piggyback on outgoing data.
     pub ack_delay: Duration,
-    /// Bytes that a reader may leave unread before its peer has to stop.
+    /// The receive window: the number of unread bytes at which the peer must stop sending.
     pub window_bytes: usize,
-    /// Bytes that a writer may have written and not yet seen acknowledged.
+    /// The send buffer size: the maximum number of bytes written and not yet acknowledged.
     pub send_buffer_bytes: usize,
 }
 

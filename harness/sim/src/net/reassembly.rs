@@ -11,7 +11,7 @@ use tokio::io::ReadBuf;
 
 use super::{StreamConfig, segment::Segment};
 
-/// An acknowledgement waits no longer once this much has arrived since the last.
+/// Once this many bytes are unacknowledged, the acknowledgement is sent without delay.
 const ACK_AT_ONCE_BYTES: u64 = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,15 +26,15 @@ pub(super) struct Reassembly {
     next: u64,
     unread: VecDeque<Bytes>,
     unread_bytes: usize,
-    /// By position: payload, and whether the stream ends after it.
+    /// Out-of-order segments by stream position, as (payload, FIN flag).
     out_of_order: BTreeMap<u64, (Bytes, bool)>,
     finished: bool,
-    /// The edge of the window that the peer was told last.
+    /// The end of the receive window that was last advertised to the peer.
     advertised: u64,
     acknowledged: u64,
     due: AckDue,
-    /// Segments that arrived out of order, each of which the peer is to learn of at once: three make it repeat what is
-    /// missing.
+    /// The number of duplicate acknowledgements to send, one per out-of-order segment. Three trigger the peer's fast
+    /// retransmit.
     duplicate_acks_due: u32,
 }
 
@@ -53,7 +53,7 @@ impl Reassembly {
         }
     }
 
-    /// The position that comes next.
+    /// Returns the next expected stream position.
     pub(super) fn next(&self) -> u64 {
         self.next
     }
@@ -67,7 +67,7 @@ impl Reassembly {
         self.unread_bytes > 0
     }
 
-    /// Takes in a segment with payload or end; whether that gave the reader something new.
+    /// Handles a segment with a payload or a FIN. Returns whether new data or the end of the stream became readable.
     pub(super) fn take(&mut self, now: u64, segment: Segment, config: &StreamConfig) -> bool {
         if segment.sequence + segment.len() <= self.next {
             // The peer must have missed our acknowledgement.
@@ -96,7 +96,7 @@ impl Reassembly {
         true
     }
 
-    /// Takes what is new of a segment that begins at or before what comes next.
+    /// Appends the new bytes of a segment that starts at or before the next expected position.
     fn take_in_order(&mut self, sequence: u64, mut payload: Bytes, fin: bool) {
         let end = sequence + payload.len() as u64 + u64::from(fin);
         if end <= self.next {
@@ -112,7 +112,7 @@ impl Reassembly {
         self.finished |= fin;
     }
 
-    /// Moves what has arrived into `buffer`; how much.
+    /// Moves received data into `buffer`, and returns the number of bytes.
     pub(super) fn read(&mut self, buffer: &mut ReadBuf<'_>, config: &StreamConfig) -> usize {
         let mut count = 0;
         while let Some(first) = self.unread.front_mut() {
@@ -126,7 +126,8 @@ impl Reassembly {
             self.unread.pop_front();
         }
         self.unread_bytes -= count;
-        // The peer may be waiting for room. Telling it of every byte would be the silly window.
+        // The peer may be waiting for a window update. Send one only after half the window has opened, to avoid silly
+        // window syndrome.
         if count > 0 && self.window_end(config) >= self.advertised + config.window_bytes as u64 / 2 {
             self.due = AckDue::Now;
         }
@@ -137,7 +138,8 @@ impl Reassembly {
         self.next + config.window_bytes.saturating_sub(self.unread_bytes) as u64
     }
 
-    /// What a segment that is sent now tells the peer: the position acknowledged, and the edge of the window.
+    /// Returns the acknowledged position and window end for an outgoing segment, and clears the pending
+    /// acknowledgement.
     pub(super) fn acknowledge(&mut self, config: &StreamConfig) -> (u64, u64) {
         self.advertised = self.advertised.max(self.window_end(config));
         self.acknowledged = self.next;
@@ -145,7 +147,7 @@ impl Reassembly {
         (self.next, self.advertised)
     }
 
-    /// The next segment sent is to be sent now.
+    /// Makes the next flush send an acknowledgement.
     pub(super) fn demand_ack(&mut self) {
         self.due = AckDue::Now;
     }
@@ -158,12 +160,12 @@ impl Reassembly {
         self.due != AckDue::No
     }
 
-    /// Duplicate acknowledgements to be sent now, before anything else.
+    /// Returns and resets the number of duplicate acknowledgements, which are sent before other segments.
     pub(super) fn take_duplicate_acks(&mut self) -> u32 {
         mem::take(&mut self.duplicate_acks_due)
     }
 
-    /// When a delayed acknowledgement can wait no longer.
+    /// Returns when the delayed acknowledgement must be sent, if one is pending.
     pub(super) fn deadline(&self) -> Option<u64> {
         if let AckDue::By(at) = self.due { Some(at) } else { None }
     }
@@ -174,12 +176,12 @@ impl Reassembly {
         }
     }
 
-    /// What is missing will not come any more; what has arrived can still be read.
+    /// Discards out-of-order segments, because the gaps will never be filled. In-order data can still be read.
     pub(super) fn give_up(&mut self) {
         self.out_of_order.clear();
     }
 
-    /// Nobody will read the rest.
+    /// Discards unread data after the socket is closed.
     pub(super) fn discard(&mut self) {
         self.unread.clear();
         self.unread_bytes = 0;

@@ -1,51 +1,51 @@
-//! What travels in one datagram.
+//! A simulated TCP segment.
 //!
-//! Models: what TCP's header says as far as [`connection`](super::connection) needs it: both ends, position,
-//! acknowledgement, window, the marks that open, end and reset. Does not model: options, checksums (nothing is ever
-//! corrupted on its way, see [`link`](super::link)), urgent data, fragments; positions have 64 bits and never wrap.
+//! It has the header fields that [`connection`](super::connection) needs: endpoints, sequence number, acknowledgement,
+//! window, and the SYN, FIN and RST flags. Sequence numbers have 64 bits and never wrap. Not modelled: options,
+//! checksums (a [`link`](super::link) never corrupts data), urgent data and fragments.
 
 use bytes::Bytes;
 
 use super::ConnectionId;
 use crate::MachineId;
 
-/// A piece of a stream, or a word about it. It is not encoded: the datagram carries only the number under which the
-/// [wire](super::wire) keeps the segment, so that a payload is never copied on its way.
+/// A data or control segment. It is never serialized: the [wire](super::wire) stores it and passes on a token, so the
+/// payload is not copied.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub(crate) from: MachineId,
     pub(crate) to: MachineId,
     /// The sender's end of the connection.
     pub(super) source: ConnectionId,
-    /// The receiver's end; zero in the first segment, whose sender does not know it yet.
+    /// The receiver's connection id. Zero in a SYN, because the sender does not know it yet.
     pub(super) destination: ConnectionId,
     pub(super) kind: SegmentKind,
     /// Position of the first payload byte in the stream.
     pub(super) sequence: u64,
     /// Everything before this position has arrived at the sender of this segment.
     pub(super) acknowledged: u64,
-    /// The sender of this segment has room up to this position. An absolute edge that never moves back, where TCP
-    /// sends a width.
+    /// The end of the sender's receive window. Unlike TCP's window size, this is an absolute position that never
+    /// decreases.
     pub(super) window_end: u64,
     pub(super) payload: Bytes,
-    /// The stream ends after the payload; the end counts as one position.
+    /// The FIN flag: the stream ends after the payload. The FIN takes one sequence number.
     pub(super) fin: bool,
     /// The receiver should answer at once: a keep-alive or a window probe.
     pub(super) probe: bool,
 }
 
 impl Segment {
-    /// Positions that the segment covers.
+    /// Returns the segment's length in sequence numbers: the payload size, plus one for a FIN.
     pub(super) fn len(&self) -> u64 {
         self.payload.len() as u64 + u64::from(self.fin)
     }
 
-    /// For the trace: who talks to whom.
+    /// Packs the receiver, the connection and the segment kind into trace argument `a`.
     pub(crate) fn trace_a(&self) -> u64 {
         u64::from(self.to.0) << 48 | (self.source.0 & 0xffff_ffff) << 8 | self.kind as u64
     }
 
-    /// For the trace: what is said.
+    /// Mixes the sequence number, the acknowledgement and the length into trace argument `b`.
     pub(crate) fn trace_b(&self) -> u64 {
         self.sequence.rotate_left(32) ^ self.acknowledged.rotate_left(16) ^ self.len()
     }

@@ -1,14 +1,16 @@
-//! The network stack of one machine: its connections, listeners and timers. It lives in the machine's kernel, so it
-//! goes on acknowledging and retransmitting while the process is paused, and outlives a killed process.
+//! The network stack of one machine: connections, listeners and timers. It runs in the kernel, so it keeps
+//! acknowledging and retransmitting while the process is paused or after it is killed.
 //!
-//! Models: dials that are refused with a reset where nobody listens, a repeated dial that opens no second end, a
-//! backlog of 128 connections per port which, once full, leaves dials unanswered (they are repeated, as on Linux), a
-//! listener that resets what nobody accepted, streams that the kernel finishes for a process that is gone, and a loss
-//! of power that forgets everything and tells nobody.
+//! It models the following:
+//! - A SYN to a port without a listener gets a reset. A retransmitted SYN does not open a second connection.
+//! - Each listener has a backlog of 128 connections. When it is full, SYNs are dropped and retransmitted, as on Linux.
+//! - Closing a listener resets the connections that it has not accepted.
+//! - The kernel closes the streams of a process that has ended.
+//! - A power loss discards all state without notifying peers.
 //!
-//! Does not model: ports of dialling ends (a connection has a number of its own, so none can run out or be used again
-//! too soon), TIME_WAIT (a port can be bound as soon as nobody listens on it), half-open connections in the backlog's
-//! count, addresses (a machine has one), routers and firewalls, memory that all connections share.
+//! Not modelled: source ports (connections have unique ids, so there is no port exhaustion or reuse), TIME_WAIT (a
+//! closed port can be bound again immediately), half-open connections in the backlog count, multiple addresses per
+//! machine, routers, firewalls and shared socket memory.
 
 use std::{
     cell::RefCell,
@@ -26,12 +28,12 @@ use super::{
 };
 use crate::MachineId;
 
-/// Connections that a listener holds for a process that does not accept them; further dials go unanswered.
+/// The maximum number of unaccepted connections per listener. Further SYNs are dropped.
 const BACKLOG_MAX: usize = 128;
-/// Where ports begin that nobody asked for by number.
+/// The lowest port assigned when a process binds port 0.
 const FIRST_EPHEMERAL_PORT: u16 = 49_152;
 
-/// A [`Stack`] behind a door that lets wake-ups out only after the borrow has ended.
+/// Wraps a [`Stack`] in a `RefCell`, and defers wake-ups until the borrow has ended.
 pub(crate) struct Kernel(RefCell<Stack>);
 
 impl Kernel {
@@ -55,7 +57,7 @@ impl Kernel {
 
 /// A bound port.
 struct Listening {
-    /// Tells the listener of a restarted process from that of its predecessor.
+    /// Distinguishes this listener from earlier listeners on the same port, such as before a restart.
     number: u64,
     backlog: VecDeque<ConnectionId>,
     waker: Option<Waker>,
@@ -65,17 +67,18 @@ pub(crate) struct Stack {
     machine: MachineId,
     pub(super) config: StreamConfig,
     connections: BTreeMap<ConnectionId, Connection>,
-    /// The end that answers a dial, by the machine and the end that dialled: a repeated SYN must not open another.
+    /// Maps a remote endpoint to the local endpoint created for its SYN, so that a retransmitted SYN does not create
+    /// another.
     dialled: BTreeMap<(MachineId, ConnectionId), ConnectionId>,
     listening: BTreeMap<u16, Listening>,
     listeners: u64,
     timers: BTreeSet<(u64, ConnectionId)>,
     dirty: Vec<ConnectionId>,
-    /// Connections whose cable was pulled: what comes for them is not even refused.
+    /// Connections removed by [`Self::unplug`]. Their incoming segments are dropped without a reset.
     unplugged: BTreeSet<ConnectionId>,
     out: Vec<Segment>,
     wakes: Vec<Waker>,
-    /// Of the task that flushes this stack.
+    /// The waker of the kernel task that flushes this stack.
     kernel: Option<Waker>,
 }
 
@@ -108,7 +111,7 @@ impl Stack {
         self.wakes.extend(self.kernel.clone());
     }
 
-    /// Lets the kernel task look at a connection.
+    /// Schedules a connection to be flushed by the kernel task.
     fn touch(&mut self, id: ConnectionId) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         if !mem::replace(&mut connection.dirty, true) {
@@ -119,7 +122,7 @@ impl Stack {
         }
     }
 
-    /// Takes in a segment from the wire.
+    /// Handles a segment received from the network.
     pub(crate) fn receive(&mut self, now: u64, segment: Segment, fresh: impl FnOnce() -> ConnectionId) {
         if segment.kind == SegmentKind::Syn {
             return self.receive_syn(now, segment, fresh);
@@ -159,7 +162,7 @@ impl Stack {
         let port = segment.sequence as u16;
         match self.listening.get(&port) {
             None => self.refuse(&segment),
-            // As Linux: a full backlog answers nothing, and the dial is repeated.
+            // As on Linux, drop the SYN if the backlog is full. The peer will retransmit it.
             Some(listening) if listening.backlog.len() >= BACKLOG_MAX => {}
             Some(_) => {
                 let id = fresh();
@@ -170,7 +173,7 @@ impl Stack {
         }
     }
 
-    /// Answers a segment that belongs to no connection here.
+    /// Sends a reset in reply to a segment that belongs to no connection.
     fn refuse(&mut self, segment: &Segment) {
         if self.out.is_empty() {
             self.wakes.extend(self.kernel.clone());
@@ -190,7 +193,7 @@ impl Stack {
         });
     }
 
-    /// Lets time pass and collects what is to be sent now; also when the next timer is due.
+    /// Handles expired timers and appends outgoing segments to `out`. Returns the next timer deadline.
     pub(crate) fn flush(&mut self, now: u64, out: &mut Vec<Segment>) -> Option<u64> {
         while let Some(&(at, id)) = self.timers.first().filter(|(at, _)| *at <= now) {
             self.timers.remove(&(at, id));
@@ -213,7 +216,8 @@ impl Stack {
                 self.remove(id);
                 continue;
             }
-            // Timers are lazy: one that is too early looks again, so that progress costs no bookkeeping.
+            // Only move a timer earlier. A timer that fires too early is rescheduled then, which avoids an update per
+            // segment.
             let deadline = connection.deadline(&self.config).unwrap_or(u64::MAX);
             if deadline < connection.scheduled.unwrap_or(u64::MAX) {
                 if let Some(scheduled) = connection.scheduled.replace(deadline) {
@@ -237,28 +241,28 @@ impl Stack {
         }
     }
 
-    /// Begins to dial.
+    /// Starts connecting to `port` on machine `to`.
     pub(super) fn dial(&mut self, now: u64, id: ConnectionId, to: MachineId, port: u16) {
         let peer = (to, ConnectionId(0));
         self.connections.insert(id, Connection::new(id, self.machine, peer, port, now, &self.config));
         self.touch(id);
     }
 
-    /// The connection, for its stream. `None`: the machine has forgotten it.
+    /// Returns the connection and the stream settings, or `None` if the connection has been removed.
     pub(super) fn connection(&mut self, id: ConnectionId) -> Option<(&mut Connection, &StreamConfig)> {
         self.connections.get_mut(&id).map(|connection| (connection, &self.config))
     }
 
-    /// Has the kernel task look at a connection after its stream has changed it.
+    /// Schedules a flush of a connection after an operation on its stream.
     pub(super) fn changed(&mut self, id: ConnectionId) {
         self.touch(id);
     }
 
-    /// The stream of this connection is gone.
+    /// Closes a connection whose stream was dropped.
     pub(super) fn close(&mut self, now: u64, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id).filter(|it| it.owner != Owner::Orphan) {
             connection.orphan(now, &self.config);
-            // Its end must be noticed although no timer may be set.
+            // Cancel the timer and force a flush, which handles the close even if no timer is set.
             if let Some(scheduled) = connection.scheduled.take() {
                 self.timers.remove(&(scheduled, id));
             }
@@ -266,7 +270,7 @@ impl Stack {
         }
     }
 
-    /// Binds a port, 0 for any; yields it with the listener's number.
+    /// Binds `port`, or any free port if it is 0. Returns the port and the listener's number.
     pub(super) fn bind(&mut self, port: u16) -> io::Result<(u16, u64)> {
         let port = match port {
             0 => (FIRST_EPHEMERAL_PORT..).find(|port| !self.listening.contains_key(port)),
@@ -279,7 +283,8 @@ impl Stack {
         Ok((port, self.listeners))
     }
 
-    /// The next established connection, or `None` after registering the waker. An error if the listener is gone.
+    /// Returns the next established connection, or registers `waker` and returns `None`. Fails if the listener is
+    /// closed.
     pub(super) fn accept(
         &mut self,
         port: u16,
@@ -307,7 +312,7 @@ impl Stack {
         }
     }
 
-    /// Closes with a reset, whether or not something is unread.
+    /// Closes a connection with a reset, even if there is no unread data.
     fn reset(&mut self, now: u64, id: ConnectionId) {
         if let Some(connection) = self.connections.get_mut(&id) {
             connection.abandon(now);
@@ -315,7 +320,7 @@ impl Stack {
         }
     }
 
-    /// The process is gone: the kernel closes everything it held.
+    /// Closes all listeners and connections after the process has ended.
     pub(crate) fn process_ended(&mut self, now: u64) {
         let ports: Vec<(u16, u64)> = self.listening.iter().map(|(port, it)| (*port, it.number)).collect();
         for (port, number) in ports {
@@ -328,7 +333,7 @@ impl Stack {
         self.wake_kernel();
     }
 
-    /// The power is gone: everything is forgotten, and nobody is told.
+    /// Discards all network state after a power loss, without notifying peers.
     pub(crate) fn power_lost(&mut self) {
         self.connections.clear();
         self.dialled.clear();
@@ -338,8 +343,8 @@ impl Stack {
         self.out.clear();
     }
 
-    /// Forgets every connection, as if its cable were pulled for good: nobody is told, and the peer finds nobody there.
-    /// Whoever holds the stream here finds it broken.
+    /// Removes all connections silently, as if the cable were unplugged. Peers get no further replies on them, and
+    /// local streams return errors.
     pub(crate) fn unplug(&mut self) {
         for (id, mut connection) in mem::take(&mut self.connections) {
             self.wakes.extend(connection.read_waker.take());
@@ -352,7 +357,8 @@ impl Stack {
         self.out.clear();
     }
 
-    /// Breaks every established stream to `peer`, at this end only; the number of those that a process held.
+    /// Fails the local end of every established connection to `peer`. Returns how many of them the process still had
+    /// open.
     pub(crate) fn break_streams(&mut self, peer: MachineId) -> usize {
         let established: Vec<ConnectionId> = self
             .connections

@@ -1,11 +1,10 @@
-//! What a process holds of the network: streams and listeners.
+//! The socket API of a simulated process: streams and listeners.
 //!
-//! Models: reads and writes that wait for the kernel's buffers, half-close, a close by dropping (a reset, if something
-//! was left unread), a dial that is dropped half-way. A write has succeeded once the kernel has it, not the peer; a
-//! flush therefore has nothing to do.
+//! It models reads and writes that block on kernel buffers, half-close, close on drop (with a reset if data is unread)
+//! and cancelled connects. A write succeeds once the data is in the kernel's buffer, so a flush does nothing.
 //!
-//! Does not model: socket options (what they would set is [`StreamConfig`](super::StreamConfig)'s, for all alike), TLS,
-//! one process that hands a stream to another, and errors of the local machine, such as no more file descriptors.
+//! Not modelled: per-socket options (all streams share one [`StreamConfig`](super::StreamConfig)), TLS, passing sockets
+//! between processes, and local errors such as running out of file descriptors.
 
 use std::{
     future::poll_fn,
@@ -21,7 +20,7 @@ use warren_platform::Listener;
 use super::{ConnectionId, connection::Phase};
 use crate::machine::Machine;
 
-/// One end of a simulated stream. Dropping it says goodbye: with a reset if something was left unread.
+/// One end of a simulated TCP connection. Dropping it closes the connection, with a reset if there is unread data.
 pub struct SimStream {
     machine: Rc<Machine>,
     id: ConnectionId,
@@ -34,7 +33,7 @@ impl SimStream {
     ) -> Poll<io::Result<T>> {
         self.machine.kernel.with(|stack| {
             let Some((connection, config)) = stack.connection(self.id) else {
-                // The machine lost power under the process; nobody is left to see this.
+                // The stack has removed the connection, because the machine lost power or was unplugged.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             };
             let result = act(connection, config);
@@ -91,11 +90,11 @@ impl Drop for SimStream {
     }
 }
 
-/// Dials `port` of `to`.
+/// Connects to `port` on machine `to`.
 pub(crate) async fn connect(machine: Rc<Machine>, to: crate::MachineId, port: u16) -> io::Result<SimStream> {
     let (id, now) = (machine.world.fresh_connection(), machine.now());
     machine.kernel.with(|stack| stack.dial(now, id, to, port));
-    // From here on the drop of the stream, also of a cancelled dial, cleans up.
+    // Create the stream now, so that its destructor cleans up if the connect is cancelled.
     let stream = SimStream { machine, id };
     poll_fn(|context| {
         stream.poll_with(|connection, _| {
@@ -113,13 +112,13 @@ pub(crate) async fn connect(machine: Rc<Machine>, to: crate::MachineId, port: u1
     Ok(stream)
 }
 
-/// Binds `port`; 0 for any.
+/// Listens on `port`, or on any free port if it is 0.
 pub(crate) fn listen(machine: Rc<Machine>, port: u16) -> io::Result<SimListener> {
     let (port, number) = machine.kernel.with(|stack| stack.bind(port))?;
     Ok(SimListener { machine, port, number })
 }
 
-/// A bound port. Dropping it resets what nobody accepted.
+/// A simulated TCP listener. Dropping it resets the connections that it has not accepted.
 pub struct SimListener {
     machine: Rc<Machine>,
     port: u16,
@@ -127,7 +126,7 @@ pub struct SimListener {
 }
 
 impl SimListener {
-    /// The port, also if any was asked for.
+    /// Returns the bound port, which is the assigned port if 0 was requested.
     pub fn port(&self) -> u16 {
         self.port
     }

@@ -1,8 +1,7 @@
-//! The wire between machines: which segments get through, when, and which are cut, lost or doubled.
+//! Carries segments between machines and applies link impairments to them.
 //!
-//! Models each direction of each pair of machines as a [link](super::link), and what is under way: a cut takes what is
-//! sent during it, and what was under way when it began, also what a link was holding up. The basic latency is that of
-//! the [flight](super::flight).
+//! Each ordered pair of machines has a [link](super::link). A cut drops the segments sent while it lasts and those in
+//! flight when it begins, including delayed segments. [`transit`](super::transit) adds the base latency.
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
@@ -15,48 +14,48 @@ use super::{
 };
 use crate::{Bandwidth, LinkCounters, MachineId, Reorder, dice::Dice};
 
-/// A segment under way, with its number in the order of sending.
+/// A segment in flight, numbered in send order.
 struct Packet {
     number: u64,
     segment: Segment,
     captured: Option<CaptureIndex>,
 }
 
-/// What became of a packet that reached its destination.
+/// Whether a packet that is due at its destination is delivered or dropped.
 pub(crate) enum Arrival {
     Delivered(Segment),
-    /// Its link was cut while it was under way.
+    /// Dropped because the link was cut while the packet was in flight.
     Cut(Segment),
 }
 
-/// What the wire did with a segment.
+/// The result of sending a segment on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Departure {
     Cut,
     Lost,
-    /// There was no room at a bottleneck.
+    /// Dropped because the bandwidth limit's queue was full.
     Overflowed,
-    /// Held up: [`Wire::due`] yields it in time, and its double, if it has one.
+    /// Delayed by an impairment. [`Wire::pop_due`] later returns the segment and any duplicate.
     HeldUp,
-    /// To be sent as the datagram with this token.
+    /// One copy of the segment is sent now, identified by this token.
     Once(u64),
     Twice(u64, u64),
 }
 
-/// All links, and everything under way on them.
+/// All links, and the packets in flight on them.
 pub(crate) struct Wire {
     dice: Dice,
     loss: f64,
     duplicate: f64,
-    /// By sender, then receiver.
+    /// Indexed by sender, then by receiver.
     links: Vec<Vec<Link>>,
-    /// By sender, then due time and packet number: tokens that are held up, with their receivers.
+    /// Each sender's delayed packets, as a map from (due time, packet number) to (token, receiver).
     held_up: Vec<BTreeMap<(u64, u64), (u64, MachineId)>>,
-    /// By token; tokens are reused.
+    /// Packets in flight, indexed by token. Tokens are reused.
     under_way: Vec<Option<Packet>>,
     free: Vec<u64>,
     number_next: u64,
-    /// Everything that departs, if somebody wants to know.
+    /// The record of all sent packets, if capture is enabled.
     capture: Option<Capture>,
 }
 
@@ -75,7 +74,7 @@ impl Wire {
         }
     }
 
-    /// Makes room for a machine more.
+    /// Adds the links to and from a new machine.
     pub(crate) fn add_machine(&mut self) {
         let count = self.links.len() + 1;
         self.links.push(Vec::new());
@@ -124,7 +123,7 @@ impl Wire {
         self.links[from.0 as usize][to.0 as usize].counters
     }
 
-    /// Sends a segment on its way, or not.
+    /// Sends a segment through its link, which may drop, delay or duplicate it.
     pub(crate) fn depart(&mut self, now: u64, segment: Segment) -> Departure {
         let captured = self.capture.as_mut().map(|capture| capture.departs(now, &segment));
         let departure = self.send(now, segment, captured);
@@ -158,7 +157,8 @@ impl Wire {
         if let (Some(capture), Some(captured), true) = (&mut self.capture, captured, double.is_some()) {
             capture.doubled(captured);
         }
-        // Packets take numbers in turn: what is held up is kept by its own, or one would take another's place.
+        // Key each delayed copy by its own packet number. Otherwise packets due at the same time would overwrite each
+        // other.
         let number = self.number_next;
         let first = self.store(segment, captured);
         let second = double.map(|segment| self.store(segment, captured));
@@ -171,12 +171,12 @@ impl Wire {
         second.map_or(Departure::Once(first), |second| Departure::Twice(first, second))
     }
 
-    /// When the first of what a sender's links hold up is due.
+    /// Returns when the sender's earliest delayed packet is due.
     pub(crate) fn due_next(&self, from: MachineId) -> Option<u64> {
         self.held_up[from.0 as usize].first_key_value().map(|((due, _), _)| *due)
     }
 
-    /// The next datagram of a sender that has been held up for long enough: its token and receiver.
+    /// Removes the sender's next delayed packet that is due by `now`, and returns its token and receiver.
     pub(crate) fn due(&mut self, from: MachineId, now: u64) -> Option<(u64, MachineId)> {
         let first = self.held_up[from.0 as usize].first_entry()?;
         (first.key().0 <= now).then(|| first.remove())
@@ -199,12 +199,12 @@ impl Wire {
         }
     }
 
-    /// Takes what has been captured; empty if nothing was to be.
+    /// Takes the captured packets. The result is empty if capture is disabled.
     pub(crate) fn take_captured(&mut self) -> Vec<Captured> {
         self.capture.as_mut().map(Capture::take).unwrap_or_default()
     }
 
-    /// The datagram with `token` has reached its destination, which has power or not.
+    /// Handles the arrival of the packet with `token`. `powered` is whether the destination has power.
     pub(crate) fn arrive(&mut self, now: u64, token: u64, powered: bool) -> Arrival {
         let packet = self.under_way[token as usize].take().expect("a datagram arrives once");
         self.free.push(token);
@@ -261,7 +261,7 @@ mod tests {
             wire.set_duplicate(FROM, TO, doubled);
             assert_eq!(wire.depart(0, segment(sequence)), Departure::HeldUp);
         }
-        let due = wire.due_next(FROM).expect("something is held up");
+        let due = wire.due_next(FROM).expect("a packet is delayed");
         let mut arrived = Vec::new();
         while let Some((token, _)) = wire.due(FROM, due) {
             let Arrival::Delivered(segment) = wire.arrive(due, token, true) else { panic!("nothing is cut") };

@@ -1,4 +1,4 @@
-//! `ferret baseline`: what a run measured, kept and compared.
+//! `ferret baseline`: saves the metrics of a sweep, and compares later sweeps with them.
 
 use std::{io, path::PathBuf};
 
@@ -33,20 +33,20 @@ Examples:
       Keep it in version control: one line per scenario and seed.
   ferret run scenarios/gate --seeds 1..20 --out now
   ferret baseline compare now gate.baseline.json --tolerance 5%
-      What moved, as a table; exit code 10 if anything is worse by more than 5 %.
+      Prints a table of changed metrics. Exits with 10 if any is worse by more than 5 %.
 
-Compared are all seeds of a scenario, which need not be the same: confirm.p50, confirm.p99,
-end-to-end.p50, end-to-end.p99, unavailable.max, recovery.max, and the numbers of messages
-confirmed, nacked, of unknown outcome, and redelivered. Each seed meets other chances, so a metric
-is worse only if its mean is, by more than the tolerance, and chance alone would show that once in a
-thousand comparisons. Ten seeds in the baseline and four now are enough to be that sure.
+These metrics are compared over all seeds of a scenario: confirm.p50, confirm.p99, end-to-end.p50,
+end-to-end.p99, unavailable.max, recovery.max, and the counts of confirmed, nacked, unknown-outcome
+and redelivered messages. The seeds may differ from the baseline's. A metric has regressed only if
+its mean is worse by more than the tolerance and the difference is significant (p <= 0.001).
+Ten seeds in the baseline and four in the new run are enough to reach that level.
 
-Exit codes: 0 nothing is worse, 10 something is, 104 something may be, and there are too few seeds to
-be sure, or a scenario is not in the baseline (it is new, or its text is), or only there; 3 no baseline,
-5 no run, one of several parts, or runs with options such as --swarm; `save` of a run that did not
-pass: the run's; 2 the file is something else.";
+Exit codes: 0 no regression · 10 regression · 104 too few seeds to decide, or a scenario is new,
+edited or only in the baseline · 3 missing or invalid baseline · 5 the run is missing, is an
+unmerged part, or used options such as --swarm · 2 `save` would overwrite another kind of file.
+If the run did not pass, `save` exits with the run's exit code.";
 
-/// Keep what a run measured, or compare a run with what was kept
+/// Save a run's metrics as a baseline, or compare a run with a baseline
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret baseline --help` for examples and metrics.")]
 pub(crate) struct BaselineArgs {
@@ -56,24 +56,24 @@ pub(crate) struct BaselineArgs {
 
 #[derive(Debug, Subcommand)]
 enum Action {
-    /// Keep what a run that passed has measured
+    /// Save the metrics of a passing run
     Save {
-        /// A folder that `ferret run`, `gate` or `merge` left
+        /// An output folder of `ferret run`, `gate` or `merge`
         #[arg(value_name = "RUN")]
         run: PathBuf,
         /// The file to write
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Show what moved since, and whether any of it is worse
+    /// Show which metrics changed since the baseline, and whether any regressed
     Compare {
-        /// A folder that `ferret run`, `gate` or `merge` left
+        /// An output folder of `ferret run`, `gate` or `merge`
         #[arg(value_name = "RUN")]
         run: PathBuf,
-        /// What `ferret baseline save` has written
+        /// A file written by `ferret baseline save`
         #[arg(value_name = "FILE")]
         file: PathBuf,
-        /// By how much a metric may be worse
+        /// How much worse than the baseline a metric may be
         #[arg(long, value_name = "PERCENT", default_value = "10%", value_parser = baseline::share)]
         tolerance: f64,
     },
@@ -101,7 +101,8 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
         Action::Save { file, .. } => {
             if sweep.verdict != Verdict::Pass {
                 let word = verdict_name(sweep.verdict);
-                let why = format!("{} ended with \"{word}\": only what passed is a baseline", run.shown());
+                let why =
+                    format!("{} ended with \"{word}\": only a passing run can be saved as a baseline", run.shown());
                 writeln!(streams.err, "ferret: {why}")?;
                 return Ok(sweep.verdict.exit_code());
             }
@@ -128,7 +129,8 @@ pub(crate) fn baseline(args: &BaselineArgs, streams: &mut Streams<'_>) -> io::Re
     }
 }
 
-/// How much is kept: what a run had nothing of, it has no metric of.
+/// Formats the number of runs in a baseline and the number of metrics per run. The latter can vary, because a metric
+/// without samples is omitted.
 fn held(kept: &Baseline) -> String {
     let counts = || kept.runs.iter().map(|run| run.metrics.len());
     let (least, most) = (counts().min().unwrap_or(0), counts().max().unwrap_or(0));

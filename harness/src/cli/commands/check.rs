@@ -1,4 +1,4 @@
-//! `ferret check`: only look for mistakes in scenario files.
+//! `ferret check`: validates scenario and policy files without running them.
 
 use std::{io, path::PathBuf};
 
@@ -29,12 +29,12 @@ Examples:
   ferret check my.toml
   ferret check scenarios          every .toml file below the folder
 
-Each mistake is shown with its line and how to fix it, up to 20 of a file.
+Each error is shown with its line and how to fix it, up to 20 per file.
 Settings that can lose messages, such as classic queues and automatic acks, get a warning.
 Exit codes: 0 all are valid; 3 some are not, or a folder has none; 4 no scenario was found at all;
 100 every run would fail, by a finding that `[expect] findings` sets to \"fail\".";
 
-/// Check scenario files, and policies of gates, without running them
+/// Validate scenario files and gate policies without running them
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CheckArgs {
@@ -94,7 +94,7 @@ pub(crate) fn check(args: &CheckArgs, streams: &mut Streams<'_>) -> io::Result<u
     Ok(if valid && selection.is_valid() { code } else { exit::INVALID_SCENARIO })
 }
 
-/// A paragraph for each setting that can lose messages, and whether one of them fails every run.
+/// Returns a paragraph for each setting that can lose messages, and whether any such setting would fail every run.
 fn risks(scenario: &Scenario, width: usize) -> (String, bool) {
     let severities = scenario.severities();
     let (mut text, mut any_fails) = (String::new(), false);

@@ -1,4 +1,4 @@
-//! `ferret completions`: what a shell needs to complete Ferret's verbs and options.
+//! `ferret completions`: generates shell completion scripts.
 
 use std::io;
 
@@ -12,7 +12,7 @@ Examples:
   ferret completions bash > ~/.local/share/bash-completion/completions/ferret
   ferret completions zsh > ~/.zfunc/_ferret          with ~/.zfunc in fpath
   ferret completions fish > ~/.config/fish/completions/ferret.fish
-      Where each shell looks for it. Open a new shell, and type: ferret run --sab<TAB>";
+      Installs the script where the shell finds it. Open a new shell, and type: ferret run --sab<TAB>";
 
 /// Print completions for a shell
 #[derive(Debug, Args)]

@@ -1,8 +1,7 @@
-//! `ferret demo`: the first five minutes. A planted bug is found, made small, explained and reported.
+//! `ferret demo`: finds, shrinks, explains and reports a planted bug, as an introduction for new users.
 //!
-//! Each stage prints a command line and then does what that line asks for, through the same door as the user's own
-//! command line, so that what is shown is what works. Where a verb says more than a newcomer needs, its output is left
-//! out, and what it left on disk is told instead.
+//! Each stage prints a command line and runs it through the normal entry point, so the printed commands are known to
+//! work. If a command is too verbose for a new user, the demo hides its output and summarises its result files.
 
 use std::{
     env,
@@ -38,36 +37,36 @@ Examples:
       Plants a bug in a cluster of three brokers, finds it, shrinks it, explains it, writes the
       report, and shows that the same seed without the bug passes. Takes half a minute.
   ferret demo --out my-demo
-      The same, with everything in the folder my-demo.
+      Writes all results to the folder my-demo.
 
-Each stage prints the command that it runs. They all go on working: type them, or change the
+Each stage prints the command that it runs. You can run these commands yourself, or edit the
 scenario, which the demo leaves beside its results.
 
-Exit codes: 0 all went as it should · 1 it did not · 2 the folder is in use · 5 interrupted";
+Exit codes: 0 success · 1 unexpected result · 2 the folder is in use · 5 interrupted";
 
-/// Show in half a minute what all this is for: a bug found, shrunk and explained
+/// Find, shrink and explain a planted bug, in half a minute
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret demo --help` for examples and exit codes.")]
 pub(crate) struct DemoArgs {
-    /// A new folder to leave everything in, instead of a fresh one below target/ferret
+    /// An empty or new output folder; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
-    /// How long to shrink at most; it needs half of the default on two cores
+    /// The time limit for shrinking; on two cores, shrinking takes about half of the default
     #[arg(long, value_name = "TIME", default_value = "35s", value_parser = budget_parser)]
     budget: Duration,
 
-    /// How many runs at a time; the default is the number of processor cores
+    /// The number of parallel runs; the default is the number of CPU cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 }
 
-/// The program brings it along, so that the demo works in any folder.
+/// The demo's scenario, embedded in the binary so that the demo works in any folder.
 const SCENARIO: &str = include_str!("../../../scenarios/demo/power-cut.toml");
 const BUG: Sabotage = Sabotage::ConfirmBeforeMajority;
 const SEEDS: &str = "1..50";
 
-/// The whole program with a command line of its own; yields the exit code.
+/// A callback that runs a `ferret` command line in this process and returns its exit code.
 pub(crate) type Call<'a> = &'a dyn Fn(Vec<OsString>, &mut Streams<'_>) -> u8;
 
 pub(crate) fn demo(
@@ -80,17 +79,17 @@ pub(crate) fn demo(
         && fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_some())
     {
         let out = out.shown();
-        writeln!(streams.err, "ferret: there is something in {out} already; name a new folder, or leave out --out")?;
+        writeln!(streams.err, "ferret: {out} is not empty; name a new folder, or omit --out")?;
         return Ok(exit::USAGE);
     }
-    // Kept until the end: nobody else writes there meanwhile.
+    // `artifacts` keeps the output folder locked until the demo ends.
     let artifacts = Artifacts::create(args.out.as_deref())?;
     let folder = artifacts.folder().to_owned();
     let mut demo = Demo { folder, args, call, interrupt, streams, stage: 0 };
     match demo.play() {
         Ok(()) => Ok(exit::PASS),
         Err(End::Interrupted) => {
-            writeln!(demo.streams.out, "\nstopped; what there is so far is in {}", demo.folder.shown())?;
+            writeln!(demo.streams.out, "\nstopped; partial results are in {}", demo.folder.shown())?;
             Ok(exit::INCOMPLETE)
         }
         Err(End::Unexpected(what)) => {
@@ -104,7 +103,7 @@ pub(crate) fn demo(
 /// Why a demo ends early.
 enum End {
     Interrupted,
-    /// Something is not as the demo tells it.
+    /// A stage did not produce the expected result.
     Unexpected(String),
     Output(io::Error),
 }
@@ -115,11 +114,11 @@ impl From<io::Error> for End {
     }
 }
 
-/// Whether what a verb prints is shown.
+/// Whether the demo shows a command's standard output.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Show {
     All,
-    /// The demo tells of it itself.
+    /// The output is hidden; the demo prints a summary instead.
     Nothing,
 }
 
@@ -149,11 +148,11 @@ impl Demo<'_, '_> {
         Ok(())
     }
 
-    /// Tries seeds with the bug planted; gives the first that fails.
+    /// Runs seeds with the planted bug, and returns the first failing seed.
     fn find(&mut self, scenario: &str) -> Result<String, End> {
         self.tell(&format!(
-            "Find. Three brokers, a shop that has each order confirmed, and a rough day: a node is cut off, one is \
-             killed, a disk is slow, then the power goes. A bug is planted: {}. Each seed is another such day; we try \
+            "Find. Three brokers, a shop that publishes orders with confirms, and four faults: a node is cut off, one is \
+             killed, a disk is slow, then the power fails. A bug is planted: {}. Each seed varies the timing; we try \
              seeds until one fails.",
             BUG.describe()
         ))?;
@@ -172,11 +171,10 @@ impl Demo<'_, '_> {
         Err(End::Unexpected(format!("there is no failing run in {}", found.shown())))
     }
 
-    /// Takes away what the failure does not need; gives the scenario that is left.
+    /// Shrinks the failing run, and returns the path of the minimal scenario.
     fn shrink(&mut self, scenario: &str, seed: &str) -> Result<String, End> {
         self.tell(
-            "Shrink. Four faults and hundreds of messages: which of them matter? Whatever the failure does not need is \
-             taken away, one run after the other, until nothing more can go.",
+            "Shrink. Four faults and hundreds of messages: which of them matter? The shrinker removes parts of the scenario and reruns it, keeping only the parts that the failure needs.",
         )?;
         let minimal = self.place("minimal.repro.toml");
         let path = text(&minimal);
@@ -192,14 +190,14 @@ impl Demo<'_, '_> {
     }
 
     fn explain(&mut self, minimal: &str) -> Result<(), End> {
-        self.tell("Explain. We run what is left, which also writes its report, and have it explained.")?;
+        self.tell("Explain. We run the minimal scenario, which writes its report, and then explain the failure.")?;
         let run = self.place("minimal");
         self.step(&["run", minimal, "--out", &text(&run)], Show::Nothing, Verdict::Violated)?;
         self.step(&["explain", &text(&run)], Show::All, Verdict::Pass)
     }
 
     fn pass(&mut self, scenario: &str, seed: &str) -> Result<(), End> {
-        self.tell("And without the bug? The same scenario, the same seed, the same rough day:")?;
+        self.tell("And without the bug? The same scenario, the same seed, the same faults:")?;
         let healthy = self.place("without-bug");
         self.step(&["run", scenario, "--seed", seed, "--out", &text(&healthy)], Show::Nothing, Verdict::Pass)?;
         writeln!(self.streams.out)?;
@@ -213,7 +211,7 @@ impl Demo<'_, '_> {
         let report = |folder: &str| self.place(folder).join(PAGE_FILE);
         let rows = [
             ("the report of the failure", report("minimal")),
-            ("of the day it was found on", report("found")),
+            ("the report of the original run", report("found")),
             ("the scenario, for you to change", PathBuf::from(scenario)),
         ];
         writeln!(self.streams.out)?;
@@ -227,7 +225,7 @@ impl Demo<'_, '_> {
         self.folder.join(name)
     }
 
-    /// Begins the next stage.
+    /// Prints the numbered introduction of the next stage.
     fn tell(&mut self, words: &str) -> Result<(), End> {
         self.stage += 1;
         let style = self.streams.out_style;
@@ -268,7 +266,7 @@ impl Demo<'_, '_> {
     }
 }
 
-/// What a run left, in the order of its seeds.
+/// Reads the run records in `folder`, ordered by seed.
 fn runs(folder: &Path) -> Result<Vec<RunRecord>, End> {
     let runs = RunFolder::all(folder).map_err(|error| End::Unexpected(error.to_string()))?;
     Ok(runs.into_iter().map(|run| run.record).collect())

@@ -1,4 +1,4 @@
-//! `ferret diff`: the first event at which two runs part, and how their figures moved.
+//! `ferret diff`: shows the first event at which two runs diverge, and how their metrics differ.
 
 use std::{io, path::PathBuf};
 
@@ -19,18 +19,18 @@ const EXAMPLES: &str = "\
 Examples:
   ferret run my.toml --seed 3 --out good && ferret run my.toml --seed 4 --out bad
   ferret diff good bad
-      The first event at which a passing and a failing seed part, with what came before it, and
-      what moved: verdicts, counts, latencies, what each fault did.
+      Shows the first event at which a passing and a failing seed diverge, the events before it,
+      and the changes in verdicts, counts, latencies and fault effects.
   ferret diff yesterday/my/seed-7 target/ferret/latest/my/seed-7
       The same seed before and after a change of the code. Virtual time is exact: there is no
-      noise, so whatever moved, the code moved.
+      noise, so every difference is caused by the code change.
 
-A run is a folder that `ferret run` left, with run.json and history.jsonl.gz, or one above it that
-holds no other.
+RUN is a folder written by `ferret run`, with run.json and history.jsonl.gz, or a parent folder
+that contains exactly one run.
 
-Exit codes: 0 compared, whatever differs · 2 no such run";
+Exit codes: 0 compared, with or without differences · 2 no such run";
 
-/// Show where two runs part and how their figures moved
+/// Show where two runs diverge and how their metrics differ
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret diff --help` for examples and exit codes.")]
 pub(crate) struct DiffArgs {
@@ -43,9 +43,9 @@ pub(crate) struct DiffArgs {
     second: PathBuf,
 }
 
-/// Events told before the first that differs.
+/// The number of common events shown before the first difference.
 const CONTEXT: usize = 5;
-/// Events told of each run from there on.
+/// The number of events shown for each run, starting at the first difference.
 const AFTER: usize = 3;
 
 pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
@@ -58,7 +58,7 @@ pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8>
         Ok(((first, first_history), (second, second_history))) => {
             let difference = difference((&first, &first_history), (&second, &second_history));
             write!(streams.out, "{}", heading(&first, &second, &difference))?;
-            // Real runs are never the same twice: only their figures can be compared.
+            // Live runs are not deterministic, so only their metrics are compared, not their events.
             if first.broker.is_none() && second.broker.is_none() {
                 write!(streams.out, "{}", parting_told(&difference.parting))?;
             }
@@ -72,7 +72,7 @@ pub(crate) fn diff(args: &DiffArgs, streams: &mut Streams<'_>) -> io::Result<u8>
     }
 }
 
-/// What differs between two runs.
+/// Compares the scenario texts, histories and metrics of two runs.
 pub(crate) fn difference(
     (first, first_history): (&RunRecord, &History),
     (second, second_history): (&RunRecord, &History),
@@ -102,7 +102,7 @@ fn heading(first: &RunRecord, second: &RunRecord, difference: &Difference) -> St
     text
 }
 
-/// The first event that differs, with what came before it and after.
+/// Finds the first event at which two histories differ, with the surrounding events.
 fn parting(first: &History, second: &History) -> Parting {
     let same = first.events.iter().zip(&second.events).take_while(|(one, other)| one == other).count();
     if same == first.events.len() && same == second.events.len() {
@@ -119,7 +119,7 @@ fn parting_told(parting: &Parting) -> String {
         Parting::Nowhere { events } => return format!("\nthe histories are equal: {} events\n", grouped(*events)),
         Parting::At { event, both, then } => (event, both, then),
     };
-    let mut text = format!("\nthe runs part at event {}\n", grouped(*event));
+    let mut text = format!("\nthe runs diverge at event {}\n", grouped(*event));
     let line = |which: &str, event: &WitnessEvent| {
         format!("  {which:<6}  {:>12.6} s  {:<8}  {}\n", event.at_ns as f64 / 1e9, event.who, event.what)
     };
@@ -137,7 +137,7 @@ fn parting_told(parting: &Parting) -> String {
     text
 }
 
-/// What differs between two records, old and new side by side.
+/// Returns a `[name, first value, second value]` row for each result or metric that differs between two runs.
 fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     let mut rows: Vec<[String; 3]> = Vec::new();
     let mut row = |name: &str, one: String, other: String| {
@@ -234,7 +234,7 @@ fn figures(first: &RunRecord, second: &RunRecord) -> Vec<[String; 3]> {
     rows
 }
 
-/// The names that either record has: those of the first in its order, then those that only the second one has.
+/// Returns the result names of both records without duplicates, starting with the names in `first`.
 fn names<'a, T: 'a>(
     first: &'a RunRecord,
     second: &'a RunRecord,
@@ -252,18 +252,18 @@ fn names<'a, T: 'a>(
 
 fn figures_told(rows: &[[String; 3]]) -> String {
     if rows.is_empty() {
-        return "no figure moved\n".to_owned();
+        return "no metric changed\n".to_owned();
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let (name_width, one_width) = (width(0), width(1).min(44));
-    let mut text = String::from("\nwhat moved\n");
+    let mut text = String::from("\nchanged metrics\n");
     for [name, one, other] in rows {
         text += &format!("  {name:<name_width$}  {one:>one_width$}  →  {other}\n");
     }
     text
 }
 
-/// `new`, and by how much it is more or less than `old`.
+/// Formats `new` with its percentage change from `old`.
 fn moved(old: u64, new: u64, text: impl Fn(u64) -> String) -> String {
     if old == 0 || old == new {
         return text(new);

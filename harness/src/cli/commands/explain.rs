@@ -1,4 +1,4 @@
-//! `ferret explain`: the story of a failure, or of any message.
+//! `ferret explain`: describes the events that led to a failure, or the lifecycle of one message.
 
 use std::{io, path::PathBuf};
 
@@ -21,14 +21,14 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ferret explain target/ferret/latest
-      The worst run there: what broke, the life of the messages that it is about
+      Explains the worst run: the violated invariant, the lifecycle of the affected messages
       across clients, log, replicas and disks, and the faults that mattered.
   ferret explain target/ferret/latest/leader-power-loss/seed-1 --message pub-1/417
-      The life of any message, whether anything went wrong or not.
+      Shows the lifecycle of one message, even in a passing run.
 
-A run is a folder that `ferret run` left, with run.json and history.jsonl.gz, or one above it: then
-the only run there is explained, or the worst of those that did not pass. Where several runs all
-pass, they are listed instead: name one.
+RUN is a folder written by `ferret run`, with run.json and history.jsonl.gz, or a parent folder.
+For a parent folder, its only run or its worst failing run is explained. If it has several runs
+and all pass, they are listed so that you can choose one.
 
 Exit codes: 0 explained · 2 no such run or message, or several runs that all pass";
 
@@ -40,7 +40,7 @@ pub(crate) struct ExplainArgs {
     #[arg(value_name = "RUN", default_value = "target/ferret/latest")]
     run: PathBuf,
 
-    /// Show the life of this message, such as `pub-1/417`
+    /// Show the lifecycle of this message, such as `pub-1/417`
     #[arg(long, value_name = "MESSAGE")]
     message: Option<String>,
 
@@ -103,7 +103,7 @@ fn line(at_ns: u64, who: &str, what: &str) -> String {
     format!("  {:>12.6} s  {who:<8}  {what}\n", at_ns as f64 / 1e9)
 }
 
-/// What clients and the queue did.
+/// Formats the client and queue events of one message as a table.
 fn life_table(life: &Life) -> String {
     let mut text = format!("\n{}: clients and queue\n", life.name);
     for event in &life.events {
@@ -112,7 +112,7 @@ fn life_table(life: &Life) -> String {
     text
 }
 
-/// What each node did with the entry: a row for each step, a column for each node.
+/// Formats the replication of a message's log entry, with a row per step and a column per node.
 fn replica_table(life: &Life) -> String {
     let Some(entry) = life.carrier.entry() else { return String::new() };
     let mut text = format!("\n{}: entry {} on each node\n", life.name, entry.index.0);
@@ -130,7 +130,7 @@ fn replica_table(life: &Life) -> String {
     row("", heads);
     let replicas = &life.replicas;
     row("appended", replicas.iter().map(|replica| cell(replica.appended)).collect());
-    row("durable, it believes", replicas.iter().map(|replica| cell(replica.durable)).collect());
+    row("reported durable", replicas.iter().map(|replica| cell(replica.durable)).collect());
     row("acknowledged", replicas.iter().map(|replica| cell(replica.promised)).collect());
     row("committed", replicas.iter().map(|replica| cell(replica.committed)).collect());
     row("applied", replicas.iter().map(|replica| cell(replica.applied)).collect());

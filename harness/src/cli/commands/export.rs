@@ -1,4 +1,4 @@
-//! `ferret export`: a run in the formats of other tools.
+//! `ferret export`: converts a run to the formats of other tools.
 
 use std::{
     fs,
@@ -39,27 +39,27 @@ const EXAMPLES: &str = "\
 Examples:
   ferret export target/ferret/latest --format pcap --out run.pcapng && wireshark run.pcapng
       Every packet between clients and nodes (port 5672, AMQP) and among nodes (port 25672), as it
-      left its sender; a comment says of each that was lost how. Try the filters `amqp`,
+      left its sender; each lost packet has a comment with the cause. Try the filters `amqp`,
       `frame.comment`, `tcp.analysis.retransmission`, `ip.host == \"n2\"` (with names resolved), and
       switch tcp.reassemble_out_of_order on if packets were lost.
   ferret export target/ferret/latest --format perfetto --out run.json
       Open it in ui.perfetto.dev (it stays on your machine): what each node led and when it was down,
       each publish until its confirm, each delivery until its ack, each sync of a disk, faults.
   ferret export target/ferret/latest --format history --out history.jsonl && ferret judge history.jsonl
-      The run's queues once more, as a history from anywhere. --format events has all events.
+      Checks the queue operations as a generic history. --format events exports all events.
 
-RUN is a folder that `ferret run` left, or the run.json in it. Of a folder above, the only run is
-meant, or the worst of those that did not pass; several runs that all pass are listed, for you to
-name one. RUN may also be a scenario or a reproducer: that is then run, with its first seed or
---seed. Packets are not kept by runs: for pcap, the run is simulated once more, and nothing is
-written unless it turns out the same, to the byte.
+RUN is a folder written by `ferret run`, or its run.json. For a parent folder, its only run or its
+worst failing run is exported; if it has several runs and all pass, they are listed instead.
+RUN may also be a scenario or a reproducer, which is then run with its first seed or with --seed.
+Runs do not store packets. For pcap, the run is simulated again, and the file is written only if
+the trace hash matches.
 
 All times are virtual: they count from the start of the run, as those of `ferret explain` do.
 
-Exit codes: 0 written · 2 no such run, or none that is meant · 3 invalid scenario · 5 interrupted ·
-103 this program gives another run than the recorded one";
+Exit codes: 0 written · 2 missing or ambiguous run · 3 invalid scenario · 5 interrupted ·
+103 this build does not reproduce the recorded run";
 
-/// Write a run in a format of other tools
+/// Export a run for other tools
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret export --help` for examples and exit codes.")]
 pub(crate) struct ExportArgs {
@@ -67,11 +67,11 @@ pub(crate) struct ExportArgs {
     #[arg(value_name = "RUN", default_value = "target/ferret/latest")]
     run: PathBuf,
 
-    /// What to write
+    /// The export format
     #[arg(long, value_name = "FORMAT", value_enum)]
     format: Format,
 
-    /// The file to write, none of those that runs left; the default is standard output
+    /// The file to write, which must not be a run's result file; the default is standard output
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 
@@ -86,19 +86,19 @@ enum Format {
     Pcap,
     /// A trace of nodes, clients, disks and faults (JSON) for ui.perfetto.dev and about:tracing
     Perfetto,
-    /// Counts, latency histograms and verdicts (OpenMetrics text) for Prometheus and its kin
+    /// Counts, latency histograms and verdicts (OpenMetrics text) for Prometheus and similar tools
     Openmetrics,
-    /// What clients did to the queues (JSON Lines), for `ferret judge` and other checkers
+    /// Client operations on the queues (JSON Lines), for `ferret judge` and other checkers
     History,
-    /// Every recorded event (JSON Lines): when, who, what in words, and all its fields
+    /// Every recorded event (JSON Lines), with its time, source, description and all fields
     Events,
 }
 
-/// What there is to write from.
+/// The run data to export.
 struct Source {
     record: RunRecord,
     history: History,
-    /// Only for pcap.
+    /// The captured packets. Empty unless the format is pcap.
     packets: Vec<Packet>,
     machines: Vec<String>,
 }
@@ -109,7 +109,7 @@ impl<E> From<Simulated<E>> for Source {
     }
 }
 
-/// Why there is nothing to write from; `None`: that has been said.
+/// The exit code and message of a failed export. The message is `None` if it has already been printed.
 struct Refusal(u8, Option<String>);
 
 impl Refusal {
@@ -157,9 +157,9 @@ pub(crate) fn export<S: Simulate>(
     Ok(exit::PASS)
 }
 
-/// Why `out` is not to be written: it is what is exported, or what a call of Ferret has left and goes on reading.
+/// Returns an error message if `out` is the export's input, or a result file that other commands read.
 fn kept(out: &Path, run: &Path) -> Option<String> {
-    // A link may lead there.
+    // `out` may be a symlink to a protected file.
     let real = fs::canonicalize(out).unwrap_or_else(|_| out.to_owned());
     let stored = |path: &Path| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -169,15 +169,15 @@ fn kept(out: &Path, run: &Path) -> Option<String> {
     };
     let itself = fs::canonicalize(run).is_ok_and(|run| run == real);
     (itself || stored(out) || stored(&real))
-        .then(|| format!("{} is what a run left, or its scenario: name another file", out.shown()))
+        .then(|| format!("{} is a result file or the scenario of a run: name another file", out.shown()))
 }
 
-/// Why `out` is not to be written: under another name, it may be one of those files. Nobody can tell which names there
-/// are.
+/// Returns an error message if `out` has several hard links. The other links cannot be listed, and one may be a result
+/// file.
 fn has_more_names(out: &Path) -> Option<String> {
     let names = fs::metadata(out).ok().filter(fs::Metadata::is_file)?.nlink();
     (names > 1).then(|| {
-        format!("{} is one of {names} names of a file, all of which would change: name another file", out.shown())
+        format!("{} is one of {names} hard links to a file, all of which would change: name another file", out.shown())
     })
 }
 
@@ -185,7 +185,7 @@ fn is_scenario(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "toml")
 }
 
-/// Writes the run, and says what that was.
+/// Writes the run in the requested format, and returns a summary such as `120 events`.
 fn write(args: &ExportArgs, source: &Source, out: &mut dyn Write) -> io::Result<String> {
     let Source { record, history: recorded, packets, machines } = source;
     match args.format {
@@ -206,7 +206,7 @@ fn write(args: &ExportArgs, source: &Source, out: &mut dyn Write) -> io::Result<
     }
 }
 
-/// Finds the run, or runs it.
+/// Obtains the run to export, by loading it from disk or by simulating it.
 struct Runner<'a, S> {
     simulate: &'a S,
     interrupt: &'a Interrupt,
@@ -236,10 +236,10 @@ impl<S: Simulate> Runner<'_, S> {
         Ok(simulated.into())
     }
 
-    /// Reads what a run has left, and simulates it once more if that is not enough.
+    /// Loads a stored run. If packets are needed, simulates the run again, because packets are not stored.
     fn stored(&self, args: &ExportArgs) -> Result<Source, Refusal> {
         if args.seed.is_some() {
-            return Err(Refusal::usage("--seed is for a scenario; a run has its seed"));
+            return Err(Refusal::usage("--seed is for a scenario; a recorded run already has a seed"));
         }
         let folder = RunFolder::failed(&args.run).map_err(Refusal::usage)?;
         if self.request.packets {
@@ -251,7 +251,7 @@ impl<S: Simulate> Runner<'_, S> {
 
     fn again(&self, record: &RunRecord) -> Result<Source, Refusal> {
         let another = |what: &str| {
-            let text = format!("{what}; make it anew, then export that: {}", record.replay);
+            let text = format!("{what}; run it again, then export the new run: {}", record.replay);
             Refusal(Verdict::NotDeterministic.exit_code(), Some(text))
         };
         let scenario = Scenario::parse(&record.scenario.path, &record.scenario.text)
@@ -259,17 +259,17 @@ impl<S: Simulate> Runner<'_, S> {
         let planted = record.sabotage.as_deref();
         let sabotage = planted.and_then(Sabotage::from_name);
         if sabotage.is_none() && planted.is_some() {
-            return Err(another("this version of Ferret has no such planted bug as the recorded run"));
+            return Err(another("this version of Ferret does not have the planted bug of the recorded run"));
         }
         let client = record.client.as_deref().and_then(ClientKind::from_name);
         if client.is_none() && record.client.is_some() {
-            return Err(another("this version of Ferret has no such client as the recorded run"));
+            return Err(another("this version of Ferret does not have the client of the recorded run"));
         }
         let request = RunOptions { sabotage, client, ..self.request };
         let source = self.run(&scenario, record.seed, &request)?;
         if source.record.trace_hash != record.trace_hash {
             let text = format!(
-                "this program gives another run than the recorded one (trace {}, not {})",
+                "this build does not reproduce the recorded run (trace {}, not {})",
                 source.record.trace_hash, record.trace_hash
             );
             return Err(another(&text));

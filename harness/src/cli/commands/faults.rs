@@ -1,5 +1,5 @@
-//! `ferret faults`: every fault that a timeline can hold with its fields, and every way in which a step begins, with
-//! one example each. What a field may be is what the schema says.
+//! `ferret faults`: lists every fault and step trigger with its fields and an example. The allowed values come from the
+//! scenario schema.
 
 use std::io;
 
@@ -26,7 +26,7 @@ draws any of them from the seed, but `heal` and `restart`.";
 /// Keys that any step may have.
 const OF_ANY_STEP: [&str; 5] = ["for", "may-miss", "delay", "count", "until"];
 
-/// List every fault, and every way in which a step begins, with an example
+/// List every fault and step trigger, with examples
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct FaultsArgs {}
@@ -42,7 +42,7 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
             writeln!(streams.out, "{gap}{}", listed.part)?;
         }
         writeln!(streams.out, "  {:<16} {}\n      {}", listed.kind, listed.what, listed.example)?;
-        // Once for all examples of a kind.
+        // Print a fault's fields once, after its last example.
         if all.get(position + 1).is_none_or(|next| next.kind != listed.kind)
             && let Some(told) = fields.told(listed.kind)
         {
@@ -54,15 +54,15 @@ pub(crate) fn faults(streams: &mut Streams<'_>) -> io::Result<u8> {
         let told = fields.key(key);
         writeln!(streams.out, "{}", wrapped(&format!("  {key:<16} "), &told, width))?;
     }
-    writeln!(streams.out, "\nwhat `when` waits for, since the load began: the first time it happens")?;
+    writeln!(streams.out, "\nevents for `when` (the step starts at the first occurrence after the load begins)")?;
     for (event, what) in HAPPENINGS {
         writeln!(streams.out, "  {event:<26} {what}")?;
     }
-    writeln!(streams.out, "  NODE is a node such as n1, or any; QUEUE and CLIENTS are names of the scenario's own")?;
+    writeln!(streams.out, "  NODE is a node such as n1, or any; QUEUE and CLIENTS are names defined in the scenario")?;
     Ok(exit::PASS)
 }
 
-/// What steps and their tables may hold, from the schema of scenarios.
+/// Describes the fields of timeline steps, using the scenario schema.
 struct Fields {
     schema: Value,
 }
@@ -81,7 +81,7 @@ impl Fields {
         &self.schema["$defs"]["StepTable"]["properties"][key]
     }
 
-    /// The table that belongs to `kind`: what must be there first, then what may be. `None` if it is no table.
+    /// Describes the fields of the step table `kind`, required fields first. Returns `None` if `kind` is not a table.
     fn told(&self, kind: &str) -> Option<String> {
         let table = self.resolve(self.property(kind));
         let properties = table.get("properties")?.as_object()?;
@@ -98,7 +98,7 @@ impl Fields {
         self.value(self.property(key))
     }
 
-    /// What a value may be, and what it means.
+    /// Describes the allowed values and the meaning of a field.
     fn value(&self, schema: &Value) -> String {
         let resolved = self.resolve(schema);
         let number = |key: &str| resolved.get(key).map(ToString::to_string);
@@ -122,7 +122,7 @@ impl Fields {
     }
 }
 
-/// A comment's lines as one.
+/// Joins a multi-line description into one line.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -1,4 +1,4 @@
-//! `ferret gate`: a policy file, one verdict, one exit code.
+//! `ferret gate`: runs the checks in a policy file and combines them into one verdict and exit code.
 
 pub(crate) mod inputs;
 mod more_seeds;
@@ -69,16 +69,16 @@ const EXAMPLES: &str = "\
 A policy:
   version = 1
   name = \"main\"
-  scenarios = [\"smoke\", \"gate\"]            # from the policy's folder on
+  scenarios = [\"smoke\", \"gate\"]            # relative to the policy's folder
   filter = \"!tag(soak)\"
-  seeds = \"1..3\"                           # default: what each scenario names
+  seeds = \"1..3\"                           # default: each scenario's own seeds
   budget = \"10m\"
   max-fail = 5
   [expect]
   sometimes = [\"leader-changed\"]           # in at least one run
   thresholds = { \"confirm.p99\" = \"< 7s\" }  # in every run that measures it
   [[planted]]
-  bug = \"confirm-before-sync\"              # must be caught, or the gate could not fail
+  bug = \"confirm-before-sync\"              # must be caught; proves that the gate can fail
   seeds = \"1..5\"
   caught-by = [\"durability\"]
   [baseline]
@@ -89,24 +89,24 @@ Examples:
   ferret gate
       gate.toml, or else scenarios/gate.toml: all runs, all planted bugs, one verdict.
   ferret gate release.toml --annotate github
-      Marks beside the lines of the scenarios and of the policy, in a job of GitHub Actions.
+      Annotates the lines of the scenarios and of the policy in a GitHub Actions job.
   ferret gate --partition slice:1/4 --out part-1      (on four machines, then)
   ferret merge part-1 part-2 part-3 part-4 --out whole
   ferret gate --from whole
-      The runs shared out; the rest of the policy where they come together. Refused are runs made
-      with options that change them, and by another program if bugs are to be caught. Runs of a
-      scenario that was edited since do not count: they are missing.
+      Splits the runs across machines, then applies the policy to the merged result. Runs made with
+      overriding options are rejected, as are runs from another build if the policy plants bugs.
+      Runs of a scenario that has since been edited count as missing.
   ferret gate --seeds 11..12
-      Other seeds than the policy's: the baseline's need not be the same.
+      Overrides the policy's seeds. They need not match the baseline's seeds.
   ferret gate --sabotage forget-vote
       Can this gate fail? With a bug in every node it must (exit code 100; 104 if no run detects
       the bug).
 
-A metric is worse than the baseline if its mean over the seeds is, by more than the tolerance, and
-chance alone would show that once in a thousand comparisons. Where the runs are too few to be that
-sure, further seeds of that scenario are run.
+A metric has regressed if its mean over the seeds is worse than the baseline's by more than the
+tolerance, and the difference is significant (p <= 0.001). If there are too few runs to decide,
+the gate runs more seeds of that scenario.
 
-It leaves what `ferret run` does, and gate.json; summary.md and junit.xml begin with the policy's
+Writes the files of `ferret run` and gate.json; summary.md and junit.xml begin with the policy's
 checks. Append summary.md to $GITHUB_STEP_SUMMARY to see it there.
 
 Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
@@ -119,47 +119,47 @@ Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 10 > 104):
     5  runs are missing                     effect, something never happened, or a run is not in
    10  worse than the baseline              the baseline, or only there";
 
-/// Run what a policy asks for, and give one verdict
+/// Run the checks in a policy file and give one verdict
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret gate --help` for a policy, examples and exit codes.")]
 pub(crate) struct GateArgs {
-    /// The policy file; without it, gate.toml or scenarios/gate.toml
+    /// The policy file; the default is gate.toml or scenarios/gate.toml
     #[arg(value_name = "POLICY")]
     policy: Option<PathBuf>,
 
-    /// Judge the runs that are in this folder instead of making them
+    /// Evaluate the existing runs in this folder instead of running the scenarios
     #[arg(long, value_name = "RUN", conflicts_with_all = ["sabotage", "partition", "jobs"])]
     from: Option<PathBuf>,
 
-    /// Make only every Nth run, from the Kth on, for `ferret merge`; nothing else of the policy is judged
+    /// Execute only every Nth run, starting at the Kth, for `ferret merge`; skips the policy's other checks
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice)]
     partition: Option<Slice>,
 
-    /// Make the runs with these seeds, both included, whatever the policy says
+    /// Use seeds A to B (inclusive) instead of the policy's seeds
     #[arg(long, value_name = "A..B", value_parser = closed_range, conflicts_with = "from")]
     seeds: Option<SeedRange>,
 
-    /// Plant a bug in every node: the gate must then fail. The policy's own planted bugs are left out
+    /// Plant a bug in every node, which must make the gate fail; skips the policy's own planted bugs
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser())]
     sabotage: Option<Sabotage>,
 
-    /// Also print annotations, for programs that read them from standard output, among the text for people
+    /// Also print CI annotations on standard output, mixed with the human-readable text
     #[arg(long, value_name = "FOR", value_enum)]
     annotate: Option<Annotate>,
 
-    /// What to write on standard output
+    /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     message_format: MessageFormat,
 
-    /// The folder to leave results in, instead of a fresh one below target/ferret
+    /// The output folder; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
-    /// Of which runs to keep the event history; run.json and the report are always kept
+    /// Which runs keep their event history; run.json and the report are always kept
     #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::Failed)]
     keep: Keep,
 
-    /// How many runs at a time; the default is the number of processor cores
+    /// The number of parallel runs; the default is the number of CPU cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 
@@ -175,7 +175,7 @@ enum Annotate {
 
 fn closed_range(text: &str) -> Result<SeedRange, String> {
     seed_range(text).and_then(|range| match range.is_open() {
-        true => Err("a gate must come to an end: write both ends, as in 1..20".to_owned()),
+        true => Err("a gate needs a finite seed range: write both ends, as in 1..20".to_owned()),
         false => Ok(range),
     })
 }
@@ -200,7 +200,7 @@ pub(crate) fn gate<S: Simulate>(
         return refuse(why, exit::USAGE, format, streams);
     };
     if args.annotate.is_some() && format == MessageFormat::Json {
-        let why = "--annotate writes lines among which no JSON can be read: leave out one of them";
+        let why = "--annotate cannot be combined with --message-format json: omit one of them";
         writeln!(streams.err, "ferret: {why}")?;
         return Ok(exit::USAGE);
     }
@@ -214,7 +214,7 @@ pub(crate) fn gate<S: Simulate>(
         Ok(selection) => selection,
         Err(code) => return Ok(code),
     };
-    // All that can be wrong is said before anything runs.
+    // Validate all inputs before starting any run.
     let mut chases = Vec::new();
     for planted in &policy.planted {
         let own = planted.what.scenarios.as_deref().map(|paths| select_all(paths, audience, streams)).transpose()?;
@@ -259,7 +259,7 @@ pub(crate) fn gate<S: Simulate>(
         slice: args.partition,
         sometimes: true,
         sabotage: vec![args.sabotage; selection.scenarios.len()],
-        // The gate judges that itself, as one of its checks.
+        // The gate has a separate check that the planted bug was detected.
         must_tell: MustTell::Nobody,
         swarm: false,
         request: RunOptions::default(),
@@ -308,8 +308,8 @@ pub(crate) fn gate<S: Simulate>(
         limits: &sweep.limits,
         workers: sweep.workers,
     };
-    // Other runs than those that were made would tell nothing of them; nor is there anything to find out once the gate
-    // has failed by something worse.
+    // Extra seeds are comparable only if the existing runs used this build and no planted bug. They are also pointless
+    // once the verdict is worse than a regression.
     let same = args.sabotage.is_none() && swept.record.build == build_id::program();
     let more = (same && swept.verdict() <= Verdict::Regression && artifacts.unwritten().is_none()).then_some(&more);
     let settled = baseline.map(|baseline| compare(&policy, &baseline, &swept.records, more));
@@ -366,40 +366,39 @@ fn evidence<'a>(swept: &'a Swept, planted: &'a [Chased], comparison: Option<Comp
     }
 }
 
-/// The options of `ferret run` under which a run is what it is without them.
+/// The `ferret run` options that do not change the behaviour of a run.
 const SAME_RUNS: [&str; 2] = ["", "--verify-determinism"];
 
-/// Whether the runs in `folder` are what their scenarios say, not what options made of them.
+/// Returns an error if the runs in `folder` used options that override their scenarios.
 pub(crate) fn as_scenarios_say(folder: &Path, sweep: &SweepRecord) -> Result<(), String> {
     if SAME_RUNS.contains(&sweep.request.as_str()) {
         return Ok(());
     }
     let (folder, options) = (folder.shown(), &sweep.request);
     Err(format!(
-        "the runs in {folder} were made with {options}, and are judged and compared as their scenarios say: make them \
-         without"
+        "the runs in {folder} were made with {options}, but gates and baselines need simulated runs of the unmodified scenarios: repeat them with plain `ferret run`"
     ))
 }
 
-/// Runs that were made before and that a policy can judge; or why it cannot.
+/// Loads the runs for `--from`. Returns an error if they cannot be evaluated against `policy`.
 fn earlier(from: &Path, policy: &Policy) -> Result<(SweepRecord, Vec<RunRecord>), String> {
     let (sweep, records) = merge::read_whole(from)?;
     let folder = from.shown();
     as_scenarios_say(from, &sweep)?;
-    // What a planted bug proves, it proves of the program that is here.
+    // The planted bugs run on this build, so catching them proves nothing about runs from another build.
     let here = build_id::program();
     if !policy.planted.is_empty() && (sweep.build != here || here.ends_with("unknown")) {
         let made = &sweep.build;
         return Err(format!(
-            "the runs in {folder} were made by {made}, and planted bugs would be caught by {here}: use the program that \
+            "the runs in {folder} were made by {made}, but the planted bugs would run on {here}: use the program that \
              made the runs"
         ));
     }
     Ok((sweep, records))
 }
 
-/// Runs that were made before, with their files, as if they had been made now: those of the plan, in its order. The
-/// others do not count.
+/// Builds a sweep result from existing runs, in plan order, and copies their files to the output folder. Runs that are
+/// not in the plan are ignored.
 fn taken(
     sweep: &Sweep<'_>,
     (earlier, made): (SweepRecord, Vec<RunRecord>),
@@ -421,7 +420,7 @@ fn taken(
         let scenario = planned.scenario as usize;
         let Some(&index) = known.get(&(names[scenario], hashes[scenario].as_str(), planned.seed)) else {
             left.push(*planned);
-            // Only of another text.
+            // If name and seed match but the text hash does not, the scenario was edited after the run.
             if made_of.contains(&(names[scenario], planned.seed)) {
                 edited.insert(sweep.scenarios[scenario].path.clone());
             }
@@ -432,7 +431,7 @@ fn taken(
         records.push(made[index].clone());
         there.push(*planned);
     }
-    // Whoever made them may have judged more seeds together, or fewer.
+    // Evaluate the `sometimes` conditions again: the original sweep may have had a different set of seeds.
     sometimes::judge_all(&there, &mut records, &folders, artifacts);
     let mut record = sweep.record(&records, &there, &folders, None, earlier.build);
     record.request = earlier.request;

@@ -1,5 +1,5 @@
-//! `ferret hunt`: every planted bug against rough weather, until an invariant tells; and the same weather with nothing
-//! planted, in which none may.
+//! `ferret hunt`: runs each planted bug under faults until an invariant detects it. Control runs use the same faults
+//! without a planted bug, and must not violate any invariant.
 
 mod table;
 
@@ -42,71 +42,72 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ferret hunt
-      Every planted bug against scenarios/hunt, seed after seed, until an invariant catches it;
-      then the same seeds with nothing planted. A bug that nothing catches within 200 seeds is
-      a hole in the checkers, the faults or the load; with fewer, more may do. An alarm in the
-      control is a false one, or a real bug.
+      Runs each planted bug in scenarios/hunt with successive seeds until an invariant catches it.
+      Then runs the same seeds without a bug, as a control. A bug that survives 200 seeds shows a
+      gap in the checkers, the faults or the load; fewer seeds are inconclusive. A violation in a
+      control run is either a false alarm or a real bug.
   ferret hunt --only forget-vote --seeds 200 --no-control
-      One bug, with patience.
+      Hunts one bug with up to 200 seeds.
   ferret hunt --seeds 200 --table scenarios/hunt/README.md
-      All of them with patience, and the table in that file brought up to date: what stands
+      Hunts all bugs and updates the table in that file. The table replaces the text
       between the lines <!-- ferret hunt: begin --> and <!-- ferret hunt: end -->.
   ferret hunt --list
-      What can be planted, and which invariants it breaks.
+      Lists the planted bugs and the invariants that each violates.
   ferret hunt --message-format json | jq -r 'select(.catch == null) | .bug'
-      For programs: one JSON object per bug, and one for the control.
+      Prints one JSON object per bug, and one for the control.
 
-The scenarios take the seeds in turn; those that draw combinations share every second one. A bug
-that breaks determinism and no invariant has each seed run twice, and is caught by the first
+Seeds are assigned to scenarios round-robin; scenarios that draw combinations share every second
+seed. For a bug that breaks only determinism, each seed runs twice. The bug is caught at the first
 difference.
 
-Exit codes: 0 all caught and the control silent · 100 an alarm in the control · 104 a bug was
+Exit codes: 0 all bugs caught and no alarm · 100 an alarm in the control · 104 a bug was
 not caught · 5 interrupted · 2, 3, 4 as in `ferret run`";
 
-/// Where a checkout has its scenarios for this.
+/// The default folder of hunt scenarios in a source checkout.
 const FOLDER: &str = "scenarios/hunt";
 
-/// With fewer seeds than these, a bug that was not caught says little: some need about a hundred.
+/// The default number of seeds per bug. A miss with fewer seeds is inconclusive, because some bugs need about a
+/// hundred.
 const PATIENCE: u64 = 200;
 
-/// Hunt planted bugs: prove that the checkers can fail, and that they do not cry wolf
+/// Check that every planted bug is caught, and that there are no false alarms
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret hunt --help` for examples and exit codes.")]
 pub(crate) struct HuntArgs {
-    /// Scenario files, or folders to search for `.toml` files; the default is scenarios/hunt or, where there is no such
-    /// folder, the program's own builtin:hunt
+    /// Scenario files, or folders to search for `.toml` files; the default is scenarios/hunt, or builtin:hunt if that
+    /// folder does not exist
     #[arg(value_name = "PATH")]
     paths: Vec<PathBuf>,
 
-    /// Print the planted bugs, and do nothing else
+    /// List the planted bugs and exit
     #[arg(long)]
     list: bool,
 
-    /// Hunt this bug only, or several: `a,b`
+    /// Hunt only these bugs, separated by commas: `a,b`
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = sabotage_parser())]
     only: Vec<Sabotage>,
 
-    /// How many seeds to try against each bug, and how many the control runs
+    /// The number of seeds to try per bug, and the number of control runs
     #[arg(long, value_name = "N", default_value_t = PATIENCE, value_parser = clap::value_parser!(u64).range(1..))]
     seeds: u64,
 
-    /// Give a bug up after so much processor time: 90s, 10m, 2h; a bare number is of seconds
+    /// The CPU time limit per bug: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", default_value = "5m", value_parser = budget_parser)]
     budget: Duration,
 
-    /// Leave out the runs with nothing planted
+    /// Skip the control runs, which have no planted bug
     #[arg(long)]
     no_control: bool,
 
-    /// Also write the result as a Markdown table, into its place in this file; it has all bugs, and a control
+    /// Also update the Markdown result table in this file; requires all bugs and the control runs
     #[arg(long, value_name = "FILE", conflicts_with_all = ["list", "only", "no_control"])]
     table: Option<PathBuf>,
 
-    /// What to write on standard output
+    /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     message_format: MessageFormat,
 
-    /// How many runs at a time; the default is the number of processor cores
+    /// The number of parallel runs; the default is the number of CPU cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 
@@ -120,11 +121,11 @@ impl HuntArgs {
     }
 }
 
-/// What a worker does next.
+/// A unit of work for a worker thread.
 #[derive(Clone, Copy)]
 enum Task {
     Bug(Sabotage),
-    /// A run with this seed and nothing planted.
+    /// A control run: this seed without a planted bug.
     Control(u64),
 }
 
@@ -191,7 +192,7 @@ fn list(format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
     Ok(exit::PASS)
 }
 
-/// Everything that the workers share.
+/// The state shared by the worker threads.
 struct Chase<'a, S> {
     simulate: &'a S,
     interrupt: &'a Interrupt,
@@ -200,7 +201,7 @@ struct Chase<'a, S> {
 }
 
 impl<S: Simulate> Chase<'_, S> {
-    /// Does the tasks, `workers` at a time; `heard` hears of each when it is done, with how many are.
+    /// Runs `tasks` on `workers` threads. Calls `on_result` with each result and the number of finished tasks.
     fn run(
         &self,
         tasks: &[Task],
@@ -216,7 +217,7 @@ impl<S: Simulate> Chase<'_, S> {
                     while let Some(task) = tasks.get(next.fetch_add(1, Ordering::Relaxed))
                         && let Some(hunted) = self.work(*task)
                     {
-                        // Nobody listens after an error on the terminal.
+                        // The results are no longer read after an output error.
                         let _ = sender.send(hunted);
                     }
                 });
@@ -229,7 +230,7 @@ impl<S: Simulate> Chase<'_, S> {
         })
     }
 
-    /// `None` after an interrupt.
+    /// Runs one task. Returns `None` if the user interrupted the hunt.
     fn work(&self, task: Task) -> Option<Hunted> {
         let hunted = match task {
             Task::Bug(bug) => hunt::hunt(bug, self.limits, |seed| self.simulate(Some(bug), seed)),
@@ -249,7 +250,7 @@ impl<S: Simulate> Chase<'_, S> {
     }
 }
 
-/// What was found so far.
+/// Collects and prints the results of finished tasks.
 struct Told {
     format: MessageFormat,
     control: Vec<Hunted>,
@@ -323,7 +324,7 @@ impl Told {
                 )?;
                 let runs = self.control.len();
                 if args.no_control {
-                    writeln!(streams.out, "control: none was asked for (--no-control)")?;
+                    writeln!(streams.out, "control: skipped (--no-control)")?;
                 } else {
                     writeln!(
                         streams.out,
@@ -348,20 +349,20 @@ impl Told {
     }
 }
 
-/// What it means that a bug was not caught.
+/// Returns the advice to print when a bug was not caught.
 fn meaning(args: &HuntArgs) -> String {
     if args.seeds >= PATIENCE {
         let budget = args.budget;
         format!(
-            "a hole in the checkers, the faults or the load, unless its {} s of processor time were too few",
+            "this is a gap in the checkers, the faults or the load, unless the budget of {} s of CPU time was too small",
             budget.as_secs()
         )
     } else {
-        format!("more seeds may do (--seeds {PATIENCE}): it is a hole only if they do not")
+        format!("try more seeds (--seeds {PATIENCE}): a miss with fewer seeds is inconclusive")
     }
 }
 
-/// One line of the table.
+/// Formats the result for one bug as a table row.
 fn row(hunted: &Hunted, style: Style) -> String {
     let name = hunted.bug.unwrap_or("(none)");
     let Hunted { seeds, cpu_seconds, virtual_seconds, .. } = hunted;

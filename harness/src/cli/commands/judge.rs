@@ -1,4 +1,4 @@
-//! `ferret judge`: is a recorded history, from anywhere, that of a queue, a register, a lock?
+//! `ferret judge`: checks a history recorded by any tool against a model, such as a queue, a register or a lock.
 
 use std::{
     fs,
@@ -29,10 +29,10 @@ use crate::{
     scenario::Problem,
 };
 
-/// What a history is called that came from no file.
+/// The display name of a history read from standard input.
 const STANDARD_INPUT: &str = "standard input";
 
-/// The first line of a run's events is shorter.
+/// The maximum number of bytes to decompress when looking for the header line of a run's event file.
 const FIRST_BYTES_MAX: u64 = 1 << 20;
 
 const EXAMPLES: &str = "\
@@ -45,21 +45,21 @@ Examples:
 The line format (--format jsonl) is one JSON object per operation and line, in any order:
   {\"process\": 1, \"kind\": \"register\", \"operation\": \"write\", \"value\": 3,
    \"start\": 10, \"end\": 25, \"outcome\": \"ok\"}
-  process    who did it: a number or a text, 1 and \"1\" are the same. It does one thing at a time,
-             except with a queue, whose publishers do not wait; after an unknown outcome it goes on
-  kind       what it was done to, one of the models below, the same in all lines; may be left out;
+  process    the caller: a number or a string; 1 and \"1\" are the same. Its operations must not
+             overlap, except on a queue (publishers do not wait) or after an unknown outcome
+  kind       the object's type: one of the models below, the same in all lines; optional;
              with --model it is ignored
-  key        which one it was done to, if there are several; each is judged apart. Then all lines
+  key        the object, if there are several; each is checked separately. All lines must then
              have one, or null; 1 and \"1\" are the same
   operation  see the models
-  value      what went in or, for what returns something, what came out;
-             null is nothing, and only left out where there is neither; 1 and \"1\" differ. A number
+  value      the argument, or the result if the operation returns one; null means no value.
+             Omit it only if there is neither argument nor result; 1 and \"1\" differ. A number
              that 64 bits would round is refused: write it as text
-  result     only for cas: false if it found another value and said so. What else was refused, a
-             try for a lock, has the outcome fail
-  start, end when it began and when its answer came: whole numbers, in any unit. One operation
+  result     only for cas: false if it reported a different value. Other rejected operations,
+             such as a failed attempt to lock, have the outcome fail
+  start, end the times of invocation and response: integers, in any unit. One operation
              comes before another if it ends before the other starts; else they are concurrent
-  outcome    ok: it took effect; fail: it had no effect; info or unknown: nobody knows, so that it
+  outcome    ok: it took effect; fail: it had no effect; info or unknown: the operation
              may take effect at any time after its start, or never; its end is ignored
   note       anything; ignored
 
@@ -73,19 +73,19 @@ Models:
   counter         add number; read number
   set             add value; read [value, ...]: all that is in it
   multi-register  txn [[\"r\", key, value], [\"w\", key, value], ...]
-  list-append     txn [[\"r\", key, [value, ...]], [\"append\", key, value], ...], as Elle has it;
+  list-append     txn [[\"r\", key, [value, ...]], [\"append\", key, value], ...], as in Elle;
                   judged as strictly serializable
   mutex           acquire; release, by the process that holds it (in Jepsen's formats by anybody, as
-                  Knossos has it)
+                  in Knossos)
   unowned-mutex   acquire; release, by anybody
 
 Jepsen's histories are maps with :type, :f, :value, :process, in a vector or one after the other
 (--format jepsen-edn); the same as JSON, {\"process\": 0, \"type\": \"invoke\", \"f\": \"write\",
 \"value\": 1} (jepsen-json); or the lines of its history.txt (jepsen-text). They are read as Knossos
-reads them: a read of nil says nothing (--initial null makes it a value; in a transaction, [:r key
-nil] is Elle's and says that there was nothing), locks have no owners, and
-what processes with a keyword for a number do (:nemesis) is skipped. A get of nil has found nothing.
-If all values are pairs [key value], as jepsen.independent writes them, each key is judged apart; a
+reads them. A read of nil is ignored, unless --initial null makes nil a value. In a transaction,
+[:r key nil] means that the key was absent, as in Elle. Locks have no owners. Processes named by a
+keyword (:nemesis) are skipped. A get of nil means that the key was absent.
+If all values are pairs [key value], as jepsen.independent writes them, keys are checked separately; a
 cas is then [key [from to]].
 
 Jepsen's logs and Porcupine's test data (--format porcupine) are lines such as `INFO jepsen.util -
@@ -95,19 +95,19 @@ log does not have. The verdict says how much was skipped.
 
 Files may be UTF-8 or UTF-16.
 
-Queues and registers of distinct values, sets and lists are decided whatever their size, everything
-else by a search, which gives up when its budget is spent: then the history is undecided, which is
-not a pass. All keys are tried with little of it first, and a violated one ends the search.
+Sets, lists, and queues and registers with distinct values are decided at any size. Other histories
+need a search. If the search exhausts its budget, the verdict is undecided, which is not a pass.
+All keys are first tried with a small budget, and the first violation ends the search.
 
-It leaves report.html below target/ferret/<time>/, or in --out, where it replaces its own only.
+Writes report.html to target/ferret/<time>/ or to --out. Overwrites only a `ferret judge` report.
 
 Exit codes:
     0  holds                           100  violated
     1  internal error                  102  undecided
-    2  wrong usage                     104  vacuous: nothing came back to check
+    2  wrong usage                     104  vacuous: no results to check
     3  malformed history                 5  incomplete (interrupted)";
 
-/// Judge a recorded history: is it that of a queue, a register, a lock?
+/// Check a recorded history against a model, such as a queue, a register or a lock
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret judge --help` for the formats and exit codes.")]
 pub(crate) struct JudgeArgs {
@@ -115,35 +115,35 @@ pub(crate) struct JudgeArgs {
     #[arg(value_name = "HISTORY")]
     history: PathBuf,
 
-    /// What to compare it with; the default is what the history names, or the simplest that fits
+    /// The model to check against; the default is the model named in the history, or the simplest that fits
     #[arg(long, value_name = "MODEL", value_parser = model_parser())]
     model: Option<ModelKind>,
 
-    /// How the file is written; the default is to look at it
+    /// The file's format; detected from its content by default
     #[arg(long, value_name = "FORMAT", value_parser = format_parser())]
     format: Option<Format>,
 
-    /// What a register holds before the first write, as JSON; the default is null, for a counter 0.
-    /// Queues, sets, lists and locks have none
+    /// The initial value of a register, as JSON; the default is null, or 0 for a counter. Not allowed for queues, sets,
+    /// lists and locks
     #[arg(long, value_name = "VALUE", value_parser = json_value)]
     initial: Option<Value>,
 
-    /// How many attempts to place an operation a search has per key, beyond 100 per operation
+    /// The search budget per key, in attempts to linearize an operation; 100 per operation are added
     #[arg(long, value_name = "STEPS", default_value_t = BUDGET)]
     budget: u64,
 
-    /// What to write on standard output
+    /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     message_format: MessageFormat,
 
-    /// The folder to leave the report in, instead of a fresh one below target/ferret
+    /// The folder for the report; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum MessageFormat {
-    /// For people
+    /// Human-readable text
     Human,
     /// One JSON object
     Json,
@@ -177,7 +177,7 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
         let foreign = foreign.shown();
         writeln!(
             streams.err,
-            "ferret: {foreign} would be replaced, and is no report of a history: name another folder with --out"
+            "ferret: {foreign} would be replaced, but was not written by `ferret judge`: name another folder with --out"
         )?;
         return Ok(exit::USAGE);
     }
@@ -249,7 +249,7 @@ pub(crate) fn judge(args: &JudgeArgs, interrupt: &Interrupt, streams: &mut Strea
     })
 }
 
-/// What stands where the report is to be, unless `ferret judge` wrote it.
+/// Returns the report's path in `out` if it is occupied by a file that `ferret judge` did not write.
 fn foreign_report(out: &Path) -> Option<PathBuf> {
     let place = out.join(PAGE_FILE);
     let is_file = fs::symlink_metadata(&place).ok()?.is_file();
@@ -257,18 +257,18 @@ fn foreign_report(out: &Path) -> Option<PathBuf> {
     (!ours).then_some(place)
 }
 
-/// The history as text, or why it is none.
+/// Decodes the input as text. Returns an error message if it is compressed, is not text, or is a run's result file.
 fn text_of(path: &str, bytes: Vec<u8>) -> Result<String, String> {
     const GZIP: [u8; 2] = [0x1f, 0x8b];
     let run =
         Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty()).map_or("RUN".into(), Path::shown);
     let of_a_run = Err(format!(
-        "this is what a run left, and no history of operations; write `ferret export {run} --format history | ferret \
+        "this is a run's result file, not a history of operations; use `ferret export {run} --format history | ferret \
          judge -`"
     ));
     if bytes.starts_with(&GZIP) {
         let mut first = Vec::new();
-        // What is damaged is not ours to tell here.
+        // Ignore decompression errors: compressed input is rejected in any case.
         let _ = BufReader::new(MultiGzDecoder::new(&bytes[..]).take(FIRST_BYTES_MAX)).read_until(b'\n', &mut first);
         if is_of_a_run(&first) {
             return of_a_run;
@@ -285,7 +285,7 @@ fn text_of(path: &str, bytes: Vec<u8>) -> Result<String, String> {
     Ok(text)
 }
 
-/// Whether it is the first line of a run's events, or its record.
+/// Returns whether `json` is the header line of a run's event file, or a run record.
 fn is_of_a_run(json: &[u8]) -> bool {
     serde_json::from_slice::<Value>(json).is_ok_and(|object| {
         ["clients", "queues", "nodes", "faults"].iter().all(|key| object[key].is_array())
@@ -293,7 +293,7 @@ fn is_of_a_run(json: &[u8]) -> bool {
     })
 }
 
-/// What is wrong with a history, for programs.
+/// Builds the JSON error object for a malformed history.
 fn malformed(path: &str, format: Format, problems: &[Problem]) -> Value {
     json!({
         "history": path, "format": format.name(), "verdict": "malformed", "problems": problem_messages(problems)
@@ -393,7 +393,8 @@ fn message(path: &str, history: &History, judgement: &Judgement, report: Option<
     })
 }
 
-/// What the page shows: the witness and what was under way with it, or the beginning of the history.
+/// Builds the data for the HTML report: the witness and the operations concurrent with it. Without a witness, uses the
+/// first operations of the history.
 fn record(path: &str, history: &History, judgement: &Judgement) -> HistoryRecord {
     const SHOWN_MAX: usize = 200;
     let mut shown: Vec<usize> = judgement.witness.clone();

@@ -1,4 +1,4 @@
-//! `ferret live`: the same scenarios on real processes, a cluster of Warren or RabbitMQ nodes.
+//! `ferret live`: runs scenarios against a cluster of real Warren or RabbitMQ processes.
 
 mod arguments;
 pub(super) mod asked;
@@ -49,10 +49,10 @@ use crate::{
     search::results,
 };
 
-/// Clients' futures and the checkers' recursions are large.
+/// The stack size of a run's thread. Client futures are large, and the checkers recurse deeply.
 const STACK_BYTES: usize = 32 << 20;
 
-/// `shown_by` finds a seed with which the simulated scenario violates what a run has violated.
+/// Runs `ferret live`. `find_seed` searches for a seed that reproduces a live run's violation in the simulator.
 pub(crate) fn live(
     args: &LiveArgs,
     shown_by: &dyn Fn(&Scenario, &RunRecord) -> Option<u64>,
@@ -60,9 +60,9 @@ pub(crate) fn live(
     streams: &mut Streams<'_>,
 ) -> io::Result<u8> {
     let format = MessageFormat::Human;
-    // `-- $COMMAND`, and the variable is empty.
+    // Catches `-- $COMMAND` with an empty shell variable.
     if args.command.is_empty() && std::env::args_os().next_back().is_some_and(|last| last == "--") {
-        return refuse("no command stands behind `--`", exit::USAGE, format, streams);
+        return refuse("no command after `--`", exit::USAGE, format, streams);
     }
     let for_application = args.serve || !args.command.is_empty();
     let selection = match for_application {
@@ -113,7 +113,7 @@ pub(crate) fn live(
         let folder = artifacts.run_folder(&folders[run.scenario as usize], run.seed);
         let (Live { mut record, history }, ledger) = match one(scenario, run.seed, (broker, &folder), app, interrupt) {
             Ok(live) => live,
-            // A command that is not there, a folder that takes nothing: for the user to change.
+            // I/O errors, such as a missing command or an unwritable folder, are usage errors.
             Err(error @ LiveError::Io { .. }) => return refuse(&error.to_string(), exit::USAGE, format, streams),
             Err(error) => return refuse(&error.to_string(), exit::INTERNAL, format, streams),
         };
@@ -135,10 +135,7 @@ pub(crate) fn live(
             && let Some(seed) = shown_by(scenario, &record)
         {
             let path = quoted(&scenario.path);
-            writeln!(
-                streams.out,
-                "  the simulation shows it too, and can be replayed: ferret run {path} --seed {seed}"
-            )?;
+            writeln!(streams.out, "  the simulator reproduces this violation: ferret run {path} --seed {seed}")?;
         }
         if let Some(ledger) = &ledger {
             write!(streams.out, "{}", about_application(&record, ledger, style))?;
@@ -193,7 +190,7 @@ fn report_skipped(trials: Vec<Trial>, seed: u64, streams: &mut Streams<'_>) -> i
     Ok(skipped)
 }
 
-/// One run. The nodes' logs stay, what they stored does not.
+/// Runs one scenario with one seed. Keeps the nodes' logs and deletes their data folders.
 fn one(
     scenario: &Scenario,
     seed: u64,
@@ -216,7 +213,7 @@ fn one(
     });
     let stored = fs::read_dir(&nodes).into_iter().flatten().flatten().map(|entry| entry.path());
     for folder in stored.filter(|path| path.is_dir()) {
-        // What cannot be removed is in nobody's way.
+        // Ignore errors: leftover data is harmless.
         let _ = fs::remove_dir_all(folder);
     }
     played.map_err(|source| LiveError::Io { what: "start the clients".to_owned(), source })?

@@ -1,4 +1,4 @@
-//! `ferret load`: how fast a broker is, and how fast beside another one.
+//! `ferret load`: measures a broker's throughput and latency, and compares brokers.
 
 use std::{fmt::Write as _, io, path::PathBuf, thread, time::Duration};
 
@@ -28,25 +28,25 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ferret load
-      A Warren node that is started for this, with one publisher and one consumer on a quorum queue.
+      Starts a Warren node, with one publisher and one consumer on a quorum queue.
   ferret load --compare rabbitmq --rounds 3
-      Warren and the RabbitMQ that is installed here, in turns, with medians and their ratio.
+      Alternates between Warren and the local RabbitMQ, then prints the medians and their ratio.
   ferret load amqp://staging --consumers 0 --for 30s
-      Publishing alone, to a broker that runs already.
+      Only publishes, to a running broker.
   ferret load --nodes 3 --publishers 6 --consumers 3 --queues 3 --rate 5000
-      What latency a given rate has: each message counts from the moment at which it was due, so
-      that a broker which stands still is charged for all that was due meanwhile.
+      Measures latency at a fixed rate. Latency counts from each message's scheduled send time, so
+      a broker stall affects every message that was due during it (no coordinated omission).
   ferret load --backlog 1000000 --consumers 0
-      Into a queue that has a million messages already.
+      Publishes to a queue that already holds a million messages.
 
 Queues are called ferret-load-1 and so on. They are deleted before and after. All clients share one
-thread of this machine: some ten thousand messages a second are the most that they can do.";
+thread, which limits them to a few tens of thousands of messages per second.";
 
-/// Measure how fast a broker is, alone or beside another one
+/// Measure a broker's throughput and latency, or compare brokers
 #[derive(Clone, Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret load --help` for examples.")]
 pub(crate) struct LoadArgs {
-    /// What to measure: warren, rabbitmq (the one installed here), or the URL of a broker that runs already
+    /// The broker to measure: warren, rabbitmq (installed locally), or the URL of a running broker
     #[arg(value_name = "BROKER", default_value = "warren", value_parser = Masked(str::parse::<Asked>))]
     broker: Asked,
 
@@ -54,19 +54,19 @@ pub(crate) struct LoadArgs {
     #[arg(hide = true, value_name = "BROKER", value_parser = Masked(second_broker))]
     _second_broker: Option<String>,
 
-    /// What to measure in turns with it
+    /// Another broker to measure, alternating with the first
     #[arg(long, value_name = "BROKER", value_parser = Masked(str::parse::<Asked>))]
     compare: Vec<Asked>,
 
-    /// Nodes of a cluster that is started for this
+    /// The number of nodes, if Ferret starts the cluster
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=9))]
     nodes: u32,
 
-    /// How often each has its turn
+    /// The number of measurements per broker
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
 
-    /// How long a turn is, after a second to warm up
+    /// The duration of each measurement, after one second of warm-up
     #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = budget_parser)]
     lasts: Duration,
 
@@ -76,7 +76,7 @@ pub(crate) struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(..=10_000))]
     consumers: u32,
 
-    /// Clients are spread over them
+    /// The number of queues; clients are distributed across them
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
 
@@ -88,15 +88,15 @@ pub(crate) struct LoadArgs {
     #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = body_parser)]
     size: usize,
 
-    /// Messages a second, over all publishers [default: as many as the broker takes]
+    /// Messages per second, over all publishers [default: as many as the broker accepts]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
 
-    /// Messages that a publisher sends ahead of their confirms
+    /// The maximum number of unconfirmed messages per publisher
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..))]
     in_flight: u32,
 
-    /// Messages that a consumer is given ahead of its acks; 0 is without a limit
+    /// The maximum number of unacked deliveries per consumer; 0 means unlimited
     #[arg(long, value_name = "N", default_value_t = 256)]
     prefetch: u16,
 
@@ -104,7 +104,7 @@ pub(crate) struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     backlog: u64,
 
-    /// Where report.html and load.json go
+    /// The output folder for report.html and load.json
     #[arg(long, value_name = "DIR", default_value = "target/ferret/load")]
     out: PathBuf,
 }
@@ -122,7 +122,7 @@ fn second_broker(_: &str) -> Result<String, &'static str> {
 fn body_parser(text: &str) -> Result<usize, String> {
     match usize::try_from(bytes_of(text)?) {
         Ok(bytes @ BODY_BYTES_MIN..=BODY_BYTES_MAX) => Ok(bytes),
-        _ => Err(format!("a body has {BODY_BYTES_MIN} bytes to 128 MiB")),
+        _ => Err(format!("the body size must be from {BODY_BYTES_MIN} bytes to 128 MiB")),
     }
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
     };
     make_folder(&args.out)?;
     let nodes = args.out.join("nodes");
-    // What a call left that did not come to its end.
+    // Remove node data left by an aborted invocation.
     let _ = std::fs::remove_dir_all(&nodes);
     let (size, width) = ((args.nodes, args.rounds), subjects.iter().map(|it| it.name.len()).max().unwrap_or(0));
     let measured = thread::scope(|scope| {
@@ -162,7 +162,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
         let (subjects, load, nodes) = (&subjects, &load, &nodes);
         let measuring = scope.spawn(move || {
             load::measure(subjects, load, size, (nodes, interrupt.flag()), |subject, round, turn| {
-                // Who listens lives until this ends.
+                // The receiver normally outlives this thread.
                 let _ = sender.send(format!("{:width$}  turn {round}  {}", subject.name, in_short(turn)));
             })
         });
@@ -179,7 +179,7 @@ pub(crate) fn load(args: &LoadArgs, interrupt: &Interrupt, streams: &mut Streams
             return refuse(&why, code, format, streams);
         }
     };
-    // What the nodes stored is of no use to anybody.
+    // The nodes' data is no longer needed.
     let _ = std::fs::remove_dir_all(&nodes);
     write!(streams.out, "\n{}", table(&brokers))?;
     let record = LoadRecord { version: LOAD_VERSION, load: described(args), brokers };
@@ -198,7 +198,7 @@ fn in_short(turn: &LoadTurn) -> String {
     text
 }
 
-/// The options that make the load, as somebody would type them.
+/// Formats the load settings as command-line options.
 fn described(args: &LoadArgs) -> String {
     let LoadArgs { nodes, publishers, consumers, queues, in_flight, prefetch, backlog, .. } = args;
     let rate = args.rate.map_or(String::new(), |rate| format!(" --rate {rate}"));
@@ -211,7 +211,7 @@ fn described(args: &LoadArgs) -> String {
     )
 }
 
-/// Medians of all turns, and the ratios of the first broker to the others.
+/// Formats each broker's medians over all rounds, and the ratio of the first broker to each of the others.
 fn table(brokers: &[LoadedBroker]) -> String {
     let mut rows = vec![vec![String::new()]];
     rows[0].extend(brokers.iter().map(|broker| broker.product.clone()));

@@ -1,4 +1,4 @@
-//! `ferret man`: a manual page for Ferret and one for each verb, from the same texts as `--help`.
+//! `ferret man`: generates manual pages for Ferret and each subcommand from the `--help` texts.
 
 use std::{
     io,
@@ -19,9 +19,9 @@ Examples:
   ferret man ~/.local/share/man/man1 && man ferret-run
       Writes ferret.1, ferret-run.1 and so on to where `man` looks for them.
   ferret man pages && man -l pages/ferret.1
-      To any other folder, which is made if it is not there.";
+      Writes to another folder, creating it if necessary.";
 
-/// Write manual pages, one for each verb
+/// Write manual pages, one for each command
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret man --help` for where to put them.")]
 pub(crate) struct ManArgs {
@@ -39,7 +39,8 @@ pub(crate) fn man(args: &ManArgs, command: Command, streams: &mut Streams<'_>) -
     Ok(exit::PASS)
 }
 
-/// Writes the page of `command`, which is typed as `name` (with spaces), and those of its verbs.
+/// Writes the pages of `command` and its subcommands, and returns the page count. `name` is the command as typed, such
+/// as `ferret run`.
 fn write_pages(command: &Command, name: &str, folder: &Path) -> io::Result<usize> {
     let file = name.replace(' ', "-");
     write_file(&folder.join(format!("{file}.1")), page(command, name)?)?;
@@ -52,11 +53,11 @@ fn write_pages(command: &Command, name: &str, folder: &Path) -> io::Result<usize
 
 fn page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
     let file = name.replace(' ', "-");
-    // The examples are set as they stand, further down: here they would be filled like prose.
+    // Remove the examples, which roff would reflow as prose. They are appended verbatim below.
     let mut plain = command.clone().after_help("").after_long_help("").bin_name(name).display_name(file.clone());
     let usage = plain.render_usage().to_string();
     let man = Man::new(plain);
-    // Without a date, so that equal programs write equal pages; the title that clap_mangen would give needs one.
+    // Write the title line here, without a date, so that pages are reproducible. clap_mangen's title requires a date.
     let mut page = format!(
         ".ie \\n(.g .ds Aq \\(aq\n.el .ds Aq '\n.TH \"{}\" \"1\" \"\" \"Ferret {}\" \"Ferret Manual\"\n",
         file.to_uppercase(),
@@ -76,7 +77,8 @@ fn page(command: &Command, name: &str) -> io::Result<Vec<u8>> {
     Ok(page)
 }
 
-/// The usage as `--help` has it: clap_mangen's leaves out what options take, and that there may be several paths.
+/// Renders the SYNOPSIS section from the `--help` usage line. clap_mangen's synopsis omits option values and repeatable
+/// arguments.
 fn synopsis(usage: &str, name: &str) -> String {
     let usage = usage.trim().trim_start_matches("Usage:").trim_start();
     let rest = usage.strip_prefix(name).unwrap_or(usage).replace('-', "\\-");
@@ -84,13 +86,13 @@ fn synopsis(usage: &str, name: &str) -> String {
     format!(".SH SYNOPSIS\n\\fB{}\\fR {}\n", name.replace('-', "\\-"), rest.join(" "))
 }
 
-/// A section of `text` that keeps its lines.
+/// Renders `text` as the EXAMPLES section, preserving its line breaks.
 fn as_it_stands(text: &str) -> String {
     let text = text.strip_prefix("Examples:\n").unwrap_or(text);
     let mut roff = String::from(".SH EXAMPLES\n.nf\n");
     for line in text.lines() {
         let line = line.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('`', "\\(ga");
-        // A line that begins with a dot would be a request.
+        // Escape a leading dot, which roff would interpret as a request.
         roff += if line.starts_with('.') { "\\&" } else { "" };
         roff += &line;
         roff.push('\n');

@@ -1,4 +1,4 @@
-//! `ferret merge`: the parts of a sweep, made on several machines, become the whole.
+//! `ferret merge`: combines the parts of a sweep that was partitioned across machines.
 
 use std::{
     fs, io,
@@ -34,32 +34,32 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ferret merge part-1 part-2 part-3 part-4 --out whole
-      The parts that `ferret run --partition slice:1/4 … slice:4/4` left, as one run: the same
+      Merges the outputs of `ferret run --partition slice:1/4 … slice:4/4`. This gives the same
       verdicts, and the same hash of results, as one sweep on one machine.
   ferret gate --from whole
       Then judge it by a policy.
 
-Nothing is joined that is not the whole. Refused with exit code 5: a run that no part holds (a
-missing part, or one that ended early), a run that two hold, parts made by different programs,
-from different texts of a scenario, with different seeds or options, and a part with a record that
-was changed, a report that is not there, or a violated run's history that is not there or another
-run's. The program is known by a hash of its executable file: compile once and give all machines
+The parts must form one complete sweep. The merge fails with exit code 5 if a run is missing (a
+part is absent or ended early) or duplicated; if the parts differ in build, scenario text, seeds or
+options; if a record was modified or a report is missing; or if the history of a violated run is
+missing or belongs to another run.
+A build is identified by the hash of its executable, so compile once and give all machines
 the same file.
 
-What must happen at least once over all seeds is judged here, since no part can, and so is
+Two checks need all seeds and are made only here: whether each `sometimes` condition occurred, and
 whether a bug planted by name was detected.
 
 Exit codes: as in `ferret run`.";
 
-/// Join the parts of a sweep into one run
+/// Merge the parts of a partitioned sweep
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret merge --help` for examples and what is refused.")]
 pub(crate) struct MergeArgs {
-    /// Folders that `ferret run --partition` left
+    /// Output folders of `ferret run --partition`
     #[arg(required = true, value_name = "RUN")]
     runs: Vec<PathBuf>,
 
-    /// The folder to leave the whole in, instead of a fresh one below target/ferret
+    /// The output folder; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -129,7 +129,7 @@ pub(crate) fn merge(args: &MergeArgs, streams: &mut Streams<'_>) -> io::Result<u
     artifacts.conclude(verdict.exit_code(), MessageFormat::Human, streams)
 }
 
-/// What a sweep left in its folder, with the records of its runs in order; or why it cannot be used.
+/// Reads and validates the sweep in `folder`, and returns it with its run records in order.
 pub(crate) fn read(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), String> {
     let sweep: SweepRecord = read_json(&folder.join(layout::SWEEP_FILE))?;
     if sweep.version != ferret_reports::SWEEP_VERSION {
@@ -139,17 +139,18 @@ pub(crate) fn read(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), Strin
     let record = |run: &ferret_reports::SweptRun| read_json(&folder.join(&run.folder).join(layout::RUN_FILE));
     let records: Vec<RunRecord> = sweep.runs.iter().map(record).collect::<Result<_, _>>()?;
     if results::results_hash(&records) != sweep.results_hash {
-        return Err(format!("the files in {} are not those that the sweep left: its hash differs", folder.shown()));
+        return Err(format!("the files in {} were modified after the sweep: its hash differs", folder.shown()));
     }
     Ok((sweep, records))
 }
 
-/// The same, if all runs still have their reports: whoever copies them links to all, and writes some anew.
+/// Reads a sweep like [`read`], and also checks each run's report and history. Callers that copy the runs link to every
+/// report and rewrite some.
 pub(crate) fn read_whole(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>), String> {
     let (sweep, records) = read(folder)?;
     let mut pages = sweep.runs.iter().map(|run| folder.join(&run.folder).join(layout::PAGE_FILE));
     if let Some(page) = pages.find(|page| !page.is_file()) {
-        return Err(format!("{} is not there: copy the folder as a whole", page.shown()));
+        return Err(format!("{} is missing: copy the entire folder", page.shown()));
     }
     let mut made = sweep.runs.iter().zip(&records);
     match made.find_map(|(run, record)| wrong_history(&folder.join(&run.folder), record)) {
@@ -158,15 +159,15 @@ pub(crate) fn read_whole(folder: &Path) -> Result<(SweepRecord, Vec<RunRecord>),
     }
 }
 
-/// Whether what the sweep says of its runs is about its own scenarios and folders.
+/// Checks that every run has a valid scenario index and a folder inside the sweep's folder.
 fn sound(sweep: &SweepRecord) -> Result<(), String> {
     let numbers = sweep.runs.iter().map(|run| run.scenario).chain(sweep.plan.iter().map(|run| run.scenario));
     if let Some(number) = numbers.into_iter().find(|number| *number as usize >= sweep.scenarios.len()) {
-        return Err(format!("it has no scenario {number}: there are {}, from 0 on", sweep.scenarios.len()));
+        return Err(format!("it has no scenario {number}: there are {}, numbered from 0", sweep.scenarios.len()));
     }
     let within = |folder: &str| Path::new(folder).components().all(|part| matches!(part, Component::Normal(_)));
     match sweep.runs.iter().find(|run| run.folder.is_empty() || !within(&run.folder)) {
-        Some(run) => Err(format!("`{}` is no folder of its own", run.folder)),
+        Some(run) => Err(format!("`{}` is not a subfolder of the sweep", run.folder)),
         None => Ok(()),
     }
 }
@@ -176,12 +177,12 @@ fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, String> {
     serde_json::from_slice(&text).map_err(|error| format!("{}: {error}", path.shown()))
 }
 
-/// A run's files; by a second link where the file system can, since histories are large.
+/// Copies a run's files. The history is large, so it is hard-linked if the file system allows it.
 pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
     make_folder(to)?;
     for entry in fs::read_dir(from).map_err(at("look into", from))? {
         let entry = entry?;
-        // A run has nothing but files; to read a pipe would not end.
+        // Copy only regular files. Reading a named pipe could block forever.
         if !fs::metadata(entry.path()).is_ok_and(|what| what.is_file()) {
             continue;
         }
@@ -190,7 +191,7 @@ pub(crate) fn copy(from: &Path, to: &Path) -> io::Result<()> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at("write", &target)(error)),
             _ => {}
         }
-        // What is written anew later, must not be what the part has.
+        // Hard-link only the history. Other files may be rewritten later, which must not change the source folder.
         let linked = entry.file_name() == "history.jsonl.gz" && fs::hard_link(entry.path(), &target).is_ok();
         if !linked {
             fs::copy(entry.path(), &target).map_err(at("write", &target))?;

@@ -1,4 +1,4 @@
-//! One file for each command of `ferret`; what a command alone needs is in a folder of its name.
+//! The subcommands of `ferret`, one module each. Code used by only one command is in that command's folder.
 
 pub(crate) mod baseline;
 pub(crate) mod bench;

@@ -1,4 +1,4 @@
-//! `ferret new`: a scenario to begin with, written from a template.
+//! `ferret new`: creates a scenario file from a template.
 
 use std::{
     fs::File,
@@ -38,13 +38,13 @@ Examples:
       export them: `rabbitmqctl export_definitions broker.json`.
 
 Templates: work-queue, retry, routing, lock, full-disk, rolling-restart.
-A file that is there already is left alone. `ferret faults` lists what a timeline can break. For
+An existing file is never overwritten. `ferret faults` lists the available faults. For
 completion in your editor: ferret schema > scenario.schema.json, and this as the file's first line:
   #:schema ./scenario.schema.json
 
-Exit codes: 0 written · 2 the file is there already, cannot be written, or has no good name";
+Exit codes: 0 written · 2 the file exists, cannot be written, or has an invalid name";
 
-/// Write a scenario to begin with, from a template
+/// Create a scenario from a template
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret new --help` for examples and exit codes.")]
 pub(crate) struct NewArgs {
@@ -52,15 +52,15 @@ pub(crate) struct NewArgs {
     #[arg(value_name = "NAME")]
     name: PathBuf,
 
-    /// What to begin with
+    /// The template to use
     #[arg(long, value_name = "TEMPLATE", value_enum, default_value_t = Template::WorkQueue)]
     template: Template,
 
-    /// Begin with the queues and exchanges of this file of definitions (JSON)
+    /// Take the queues and exchanges from this definitions file (JSON)
     #[arg(long, value_name = "FILE", conflicts_with = "template")]
     definitions: Option<PathBuf>,
 
-    /// The virtual host of those definitions, if there are several
+    /// The virtual host to use, if the definitions file has several
     #[arg(long, value_name = "NAME", requires = "definitions")]
     vhost: Option<String>,
 }
@@ -69,9 +69,9 @@ pub(crate) struct NewArgs {
 enum Template {
     /// Workers take jobs from a queue while leaders are killed and cut off
     WorkQueue,
-    /// Failed work is tried again, or ends in a queue of its own (dead letters)
+    /// Failed jobs are retried or moved to a dead-letter queue
     Retry,
-    /// Exchanges send messages to several queues, some of them later
+    /// Exchanges route messages to several queues, some with a delay
     Routing,
     /// A queue of one message, used as a lock
     Lock,
@@ -82,7 +82,7 @@ enum Template {
 }
 
 impl Template {
-    /// The name in the template, and its text.
+    /// Returns the template's scenario name and its text.
     fn text(self) -> (&'static str, &'static str) {
         match self {
             Self::WorkQueue => ("work-queue", include_str!("../../../scenarios/templates/work-queue.toml")),
@@ -96,7 +96,8 @@ impl Template {
         }
     }
 
-    /// The template's text as the scenario `name`, without the line that finds the schema in Ferret's own tree.
+    /// Returns the template with the scenario renamed to `name`. Removes the `#:schema` line, which is valid only in
+    /// Ferret's source tree.
     fn written(self, name: &str) -> String {
         let (own, text) = self.text();
         let text =
@@ -118,7 +119,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
                 Ok(sketch) => (sketch.text, sketch.notes),
                 Err((why, help)) => {
                     let help = help.map(|help| format!("; {help}")).unwrap_or_default();
-                    return refused(&format!("nothing can be taken from {}: {why}{help}", file.shown()), streams);
+                    return refused(&format!("cannot import definitions from {}: {why}{help}", file.shown()), streams);
                 }
             }
         }
@@ -136,7 +137,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     match File::create_new(&path) {
         Ok(mut file) => file.write_all(text.as_bytes()).map_err(at("write", &path))?,
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {
-            return refused(&format!("{} is there already; choose another name", path.shown()), streams);
+            return refused(&format!("{} already exists; choose another name", path.shown()), streams);
         }
         Err(error) => return Err(at("write", &path)(error)),
     }
@@ -148,7 +149,7 @@ pub(crate) fn new(args: &NewArgs, streams: &mut Streams<'_>) -> io::Result<u8> {
     Ok(exit::PASS)
 }
 
-/// The path of `file` from `folder`; both are as seen from here.
+/// Returns a path to `file` that is valid from `folder`. Relative arguments are resolved against the working directory.
 fn beside(folder: &Path, file: &Path) -> PathBuf {
     let plain = |path: &Path| path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
     match (file.is_absolute(), plain(folder)) {
@@ -161,7 +162,7 @@ fn beside(folder: &Path, file: &Path) -> PathBuf {
     }
 }
 
-/// `orders` and `orders.toml` both mean `orders.toml`.
+/// Appends the `.toml` extension unless `name` already has it.
 fn with_toml(name: &Path) -> PathBuf {
     if name.extension().is_some_and(|extension| extension == "toml") {
         name.to_owned()

@@ -1,4 +1,4 @@
-//! Options that several commands take.
+//! Parsers and checks for options that several commands share.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use warren::platform::Sabotage;
 
 use crate::scenario::{ClientKind, Scenario, budget};
 
-/// `90s`, `10m`, `2h`: how long something may take, on the clock of the wall; a bare number is of seconds.
+/// Parses a wall-clock time limit such as `90s`, `10m` or `2h`. A number without a unit means seconds.
 pub(crate) fn budget_parser(text: &str) -> Result<Duration, String> {
     let bare = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let text = if bare { format!("{text}s") } else { text.to_owned() };
@@ -24,7 +24,7 @@ pub(crate) fn client_parser() -> impl TypedValueParser<Value = ClientKind> {
         .map(|name| ClientKind::from_name(&name).expect("clap has checked the name"))
 }
 
-/// Why no run of the scenario is possible with this client, if a step of its own asks for more than the client can do.
+/// Returns an error message if the run would execute a scenario step that `client` does not support.
 pub(crate) fn impossible(client: ClientKind, scenario: &Scenario, swarm: bool) -> Option<String> {
     let own_steps = scenario.swarm.as_ref().map_or(!swarm, |swarm| swarm.keeps());
     let step = scenario.steps.iter().find(|step| step.action.is_native_only())?;

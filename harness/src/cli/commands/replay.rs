@@ -1,4 +1,4 @@
-//! `ferret replay`: a reproducer again, to the byte, with a closer look if wanted.
+//! `ferret replay`: reruns a reproducer deterministically, and optionally prints node events and logs.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -32,19 +32,19 @@ use crate::{
 const EXAMPLES: &str = "\
 Examples:
   ferret replay orders-17.repro.toml
-      Runs it once more: the same violation, the same trace hash. Says so; or that the code has
-      changed or the file was edited since, and whether the violation is still there.
+      Reruns it and checks for the same violation and trace hash. If the code or the file has
+      changed, reports the change and whether the violation still occurs.
   ferret replay orders-17.repro.toml --node n2
-      With everything that n2 went through: what it appended, synced, acknowledged, applied.
+      Also prints all events of n2: the entries that it appended, synced, acknowledged and applied.
   ferret replay orders-17.repro.toml --log --until 14.2s
-      With what the brokers log, in virtual time, up to that moment.
+      Also prints the brokers' logs, up to that virtual time.
   ferret replay orders-17.repro.toml --node n2 --log --until 14.2s
-      Both, of one node.
+      Prints the events and the log of one node.
 
-Exit codes: 100 violated again · 0 fixed: in another build, the run passes · 104 it
-passes, but the file was edited since it was written, or does not say by which build · 103 the same
-build gave another run · in another build, or of an edited file, a run that neither shows it nor
-passes: that run's · 5 interrupted · 2, 3, 4 as in `ferret run`";
+Exit codes: 100 violated again · 0 fixed: the run passes on a different build · 104 the run passes,
+but the file was edited or names no build · 103 the same build produced a different run ·
+the run's own code if the build or the file changed and the run fails for another reason ·
+5 interrupted · 2, 3, 4 as in `ferret run`";
 
 /// Replay a reproducer that `ferret shrink` wrote
 #[derive(Debug, Args)]
@@ -54,15 +54,15 @@ pub(crate) struct ReplayArgs {
     #[arg(value_name = "FILE")]
     path: PathBuf,
 
-    /// End the run at this virtual time, and print what happened before; nothing is judged then
+    /// Stop at this virtual time and print the preceding events; the run gets no verdict
     #[arg(long, value_name = "TIME", value_parser = virtual_time)]
     until: Option<Duration>,
 
-    /// Print everything that this node went through
+    /// Print all events of this node
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
 
-    /// Print what the brokers log, only of one node with `--node`
+    /// Print the brokers' logs; with `--node`, only that node's log
     #[arg(long)]
     log: bool,
 }
@@ -71,7 +71,7 @@ fn virtual_time(text: &str) -> Result<Duration, String> {
     duration(text).map_err(|(what, help)| format!("{what}; {help}"))
 }
 
-/// Events told before `--until` when no node is named.
+/// The number of events printed before the `--until` time if `--node` is not given.
 const LAST_EVENTS: usize = 30;
 
 pub(crate) fn replay<S: Simulate>(
@@ -91,7 +91,7 @@ pub(crate) fn replay<S: Simulate>(
         return Ok(exit::NOTHING_SELECTED);
     };
     let Some(repro) = &scenario.repro else {
-        writeln!(streams.err, "ferret: {path} is no reproducer (it has no [repro]); use `ferret run {path}`")?;
+        writeln!(streams.err, "ferret: {path} is not a reproducer (it has no [repro]); use `ferret run {path}`")?;
         return Ok(exit::USAGE);
     };
     if let Err(why) = release_of(scenario) {
@@ -116,7 +116,7 @@ pub(crate) fn replay<S: Simulate>(
         writeln!(streams.out, "interrupted at {:.3} s; nothing is judged", reached.as_secs_f64())?;
         return Ok(exit::INCOMPLETE);
     }
-    // What failed, or ended by itself before that time, is a whole run.
+    // A run that crashed, or finished before the `--until` time, is complete and gets a verdict.
     let whole = simulated.record.verdict == Verdict::Internal || simulated.record.panicked();
     if !whole && args.until.is_some_and(|until| reached >= until) {
         writeln!(streams.out, "stopped at {:.3} s, as asked; nothing is judged", reached.as_secs_f64())?;
@@ -125,7 +125,7 @@ pub(crate) fn replay<S: Simulate>(
     conclude(repro, &simulated, streams)
 }
 
-/// Events and log lines, in order of time.
+/// Prints the requested events and log lines in time order.
 fn tell<S>(args: &ReplayArgs, simulated: &Simulated<S>, streams: &mut Streams<'_>) -> io::Result<()> {
     let narrator = Narrator::new(&simulated.history);
     let mut lines: Vec<(Nanos, String)> = Vec::new();
@@ -154,11 +154,11 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
     let record = &simulated.record;
     let style = streams.out_style;
     let same_trace = record.trace_hash == repro.trace;
-    // A build that could not name itself may be any.
+    // If either build id is unknown, the builds cannot be compared.
     let unknown = [repro.build.as_str(), build_id()].iter().any(|build| matches!(*build, "" | "unknown"));
     let same_build = repro.build == build_id();
     let edited = repro.was_edited(&record.scenario.text);
-    let goal = Goal::from_name(&repro.violates).expect("the file's check knows the name");
+    let goal = Goal::from_name(&repro.violates).expect("the name was validated when the file was parsed");
     let again = goal.is_shown_by(record);
     writeln!(streams.out, "{}", outcome::run_line(record, record.scenario.name.len(), style))?;
     write!(streams.out, "{}", outcome::failure(record, style))?;
@@ -169,7 +169,7 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
         since.push("the file was edited since it was written".to_owned());
     }
     if unknown {
-        since.push("nobody knows whether the code has changed since (the file's [repro] names no build)".to_owned());
+        since.push("the code may have changed since (the file's [repro] names no build)".to_owned());
     } else if !same_build {
         since.push(format!("the code has changed since (build {} then, {} now)", repro.build, build_id()));
     }
@@ -188,13 +188,15 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
             (style.bad(&text), Verdict::Violated.exit_code())
         }
         (_, false) if unknown && record.verdict == Verdict::Pass => {
-            let text = format!("{changed}: {name} is not violated, which proves no fix; shrink the failing seed anew");
+            let text = format!(
+                "{changed}: {name} is not violated, but this does not prove a fix; shrink the failing seed again"
+            );
             (style.doubtful(&text), Verdict::Vacuous.exit_code())
         }
-        // The edit may have taken away what showed it.
+        // The edit may have removed the trigger of the violation.
         (_, false) if edited && record.verdict == Verdict::Pass => {
             let text = format!(
-                "{changed}: {name} is not violated, which proves no fix; if the edit is meant, take `text-hash` out of \
+                "{changed}: {name} is not violated, but this does not prove a fix; if the edit is intended, remove `text-hash` from \
                  the file's [repro]"
             );
             (style.doubtful(&text), Verdict::Vacuous.exit_code())
@@ -202,14 +204,14 @@ fn conclude<S>(repro: &Repro, simulated: &Simulated<S>, streams: &mut Streams<'_
         (_, false) if !same_build && record.verdict == Verdict::Pass => {
             (style.good(&format!("{changed}: {name} is not violated any more")), exit::PASS)
         }
-        // What ended otherwise may not have come to where it was violated.
+        // The run failed for another reason, and may not have reached the original violation.
         (_, false) if !changed.is_empty() => {
             let word = verdict_name(record.verdict);
-            let text = format!("{changed}: {name} is not shown, but the run is no pass: {word}");
+            let text = format!("{changed}: {name} was not reproduced, but the run did not pass: {word}");
             (style.bad(&text), record.verdict.exit_code())
         }
         _ => {
-            // Files from before there was a hash of their text say nothing of edits.
+            // Older reproducers have no text hash, so edits cannot be detected.
             let or = if repro.text_hash.is_empty() { ", or the file was edited" } else { "" };
             let text = format!(
                 "not deterministic{or}: the same build gave the trace hash {}, not {}, and {name} is {}violated",

@@ -1,4 +1,5 @@
-//! `ferret run`: scenarios times seeds, each judged, printed in order, and left on disk.
+//! `ferret run`: simulates and checks each scenario with each seed, prints the results in order, and writes them to
+//! disk.
 
 use std::{
     io::{self, Write},
@@ -58,35 +59,35 @@ Examples:
   ferret run scenarios/smoke
       Every scenario below the folder, each with the seeds that its file names.
   ferret run builtin:smoke
-      The same from anywhere: these scenarios are inside the program.
+      Works in any folder: these scenarios are built into the program.
   ferret run scenarios/gate/quorum-leader-loss.toml --seed 7
       One run. The same program, file and seed give the same run, to the byte, on every machine.
   ferret run scenarios/smoke --seeds 1..100 --verify-determinism
       A hundred seeds, 1 to 100 (both included), each run twice and compared event by event.
   ferret run scenarios/gate --swarm --seeds 1..500
-      Instead of its own timeline, each run has faults drawn from its seed: which kinds, how many,
-      on whom, how long, in which weather. They are concrete steps of drawn.toml, beside the run's
+      Replaces each timeline with faults generated from the seed: their kinds, number, targets,
+      durations and network conditions. The steps are written to drawn.toml, next to the run's
       record; that file is a scenario that gives the same run.
   ferret run scenarios/smoke --sabotage confirm-before-sync
-      With a planted bug in every node: a run must fail, or the checkers are blind. If nothing
+      Plants a bug in every node. At least one run must fail, to prove the checkers. If no run
       detects it, the last run is vacuous: 104.
   ferret run scenarios/smoke --seeds 1..50 --sabotage forget-vote --shrink
-      The first failing seed of each scenario, shrunk to the least that still fails.
+      The first failing seed of each scenario, shrunk to a minimal reproducer.
   ferret run scenarios/incidents --sabotage matching
       With each scenario's own bug, as its `matching-sabotage` names it: 100 if every run fails,
       104 if one does not.
   ferret run scenarios/smoke --message-format json | jq -r .verdict
-      For programs: one JSON object per run on standard output, or per file that cannot be run;
+      Prints one JSON object per run on standard output, or per file that cannot be run;
       nothing else.
   ferret run scenarios -E 'tag(gate) & !name(soak)' --seeds 1..500 --max-fail 3
-      What the filter picks, until three runs have failed.
+      Runs the scenarios that match the filter, until three runs have failed.
   ferret run scenarios --seeds 1.. --budget 10m --keep failed --save-failures
-      New seeds for ten minutes, the scenarios in turns; what fails is kept, and runs first
+      Runs new seeds for ten minutes, alternating scenarios. Failing seeds are saved and run first
       from then on.
   ferret run scenarios --seeds 1..400 --partition slice:1/4 --out part-1
       One of four parts. When all are there: ferret merge part-1 part-2 part-3 part-4
 
-Of 20 runs or more, every fiftieth (and the first) is run twice and the two are compared.
+In a sweep of 20 or more runs, the first and every fiftieth run are repeated to check determinism.
 
 Filter: tag(T), name(N) and path(P), joined by & (and), | (or), ! (not) and parentheses. A text
 with * or ? is a glob over the whole value; any other text must be equal to a tag, or be part of
@@ -95,19 +96,19 @@ a name or a path. Put a text with parentheses in quotes: name('a (b)').
 Seeds that once failed are kept beside the scenario (those of FILE.toml in regressions/FILE.seeds)
 and run before any others, except with --seed.
 
-A spent budget ends the sweep when the runs under way are done. Seeds that were asked for and
-not run make it incomplete (exit code 5), since a gate that ran half of itself has not passed;
-with --seeds A.. there is no such seed, but there must be one run, and what must happen at least
-once must have happened by then. After --max-fail, the failures decide the exit code.
-Such seeds have no parts. In one part of a partition, what must happen at least once is not
-judged, nor whether a bug planted by name was detected: merge does it.
+When the budget is spent, the active runs finish and the sweep ends. If requested seeds remain, the
+sweep is incomplete (exit code 5). An open range (--seeds A..) needs only one finished run, but
+every required `sometimes` condition must have occurred by the end. An open range cannot be
+partitioned. After --max-fail, the failures decide the exit code.
+With --partition, two checks are left to `ferret merge`: the `sometimes` conditions, and whether a
+bug planted by name was detected.
 
-Each run leaves run.json, history.jsonl.gz and report.html; the whole leaves sweep.json,
+Each run writes run.json, history.jsonl.gz and report.html. The sweep writes sweep.json,
 report.html, junit.xml and summary.md. They go to target/ferret/<time>/; target/ferret/latest
-points there. With --out DIR, what an earlier call left in DIR goes first, and nothing else: where a
-file of another's has the name of one of these, or another call still writes to DIR, nothing is run
-(exit code 2). If the disk fills up, no run is begun any more; what is known is printed (2).
-What was planned and not run is listed in summary.md and skipped in junit.xml.
+points there. With --out DIR, Ferret first removes its earlier results from DIR, and nothing else.
+If an unrelated file has one of these names, or another Ferret process is using DIR, nothing runs
+(exit code 2). If the disk fills up, no more runs start and the results so far are printed (2).
+Planned runs that did not start are listed in summary.md and marked as skipped in junit.xml.
 `ferret schema run` and `ferret schema sweep` print the shape of the JSON files.
 
 Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 104):
@@ -120,7 +121,7 @@ Exit codes (the worst wins: 1 > 103 > 100 > 102 > 5 > 99 > 104):
     5  incomplete: interrupted, or          that must happen never did
        out of budget";
 
-/// Run scenarios and judge them
+/// Simulate scenarios and check their invariants
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret run --help` for examples and exit codes.")]
 pub(crate) struct RunArgs {
@@ -132,78 +133,78 @@ pub(crate) struct RunArgs {
     #[arg(long, value_name = "N", conflicts_with = "seeds", value_parser = one_seed)]
     seed: Option<u64>,
 
-    /// Run with every seed from A to B, both included; `A..` has no end but that of the budget. A call makes
-    /// 100,000 runs at most, of all scenarios
+    /// Run seeds A to B (inclusive); `A..` continues until the budget is spent. The limit is 100,000 runs over all
+    /// scenarios
     #[arg(long, value_name = "A..B", value_parser = seed_range)]
     seeds: Option<SeedRange>,
 
-    /// Run only the scenarios that a filter picks, such as `tag(gate) & !name(soak)`
+    /// Run only the scenarios that match a filter, such as `tag(gate) & !name(soak)`
     #[arg(short = 'E', long, value_name = "FILTER")]
     filter: Option<String>,
 
-    /// Begin no run after this time: 90s, 10m, 2h; a bare number is of seconds
+    /// Stop starting runs after this time: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", value_parser = budget_parser)]
     budget: Option<Duration>,
 
-    /// Begin no run after so many have failed
+    /// Stop starting runs after N failures
     #[arg(long, value_name = "N")]
     max_fail: Option<NonZeroUsize>,
 
-    /// Make only every Nth run, from the Kth on: one of N parts for N machines, for `ferret merge`
+    /// Execute only every Nth run, starting at the Kth; combine the N parts with `ferret merge`
     #[arg(long, value_name = "slice:K/N", value_parser = sweep::slice, conflicts_with = "seed")]
     partition: Option<Slice>,
 
-    /// Keep failing seeds beside their scenarios, in regressions/: from then on they run first.
-    /// (Of a run with --swarm, keep its drawn.toml: without the flag, the seed gives another run)
+    /// Save failing seeds in regressions/ next to their scenarios; saved seeds run first. (For a --swarm run, keep its
+    /// drawn.toml instead: without the flag, the seed gives a different run)
     #[arg(long, conflicts_with_all = ["sabotage", "client", "swarm"])]
     save_failures: bool,
 
-    /// Of which runs to keep the event history; run.json and the report are always kept
+    /// Which runs keep their event history; run.json and the report are always kept
     #[arg(long, value_name = "WHICH", value_enum, default_value_t = Keep::All)]
     keep: Keep,
 
-    /// Plant a bug in every node, whatever the scenario says: one run must then detect it, or the last is vacuous;
-    /// `matching` is the bug that the scenario names, which every run must detect
+    /// Plant a bug in every node, overriding the scenario. If no run detects it, the last run is vacuous. `matching`
+    /// plants the bug that each scenario names, which every run must detect
     #[arg(long, value_name = "NAME", value_parser = planted_parser())]
     sabotage: Option<Planted>,
 
-    /// Draw the faults from the seed, instead of each scenario's timeline, thresholds and
-    /// "sometimes"; a scenario with a [swarm] section has its drawn faults besides them, anyway
+    /// Generate faults from the seed, ignoring each scenario's timeline, thresholds and "sometimes". A scenario with a
+    /// [swarm] section keeps these, and always gets generated faults as well
     #[arg(long)]
     swarm: bool,
 
-    /// Run everything twice and compare the two event by event, not only a sample
+    /// Run every seed twice and compare the events; by default only a sample runs twice
     #[arg(long)]
     verify_determinism: bool,
 
-    /// List every invariant with what was checked, also those that hold
+    /// List every invariant with its check count, including invariants that hold
     #[arg(short, long)]
     verbose: bool,
 
-    /// What to write on standard output
+    /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     message_format: MessageFormat,
 
-    /// The folder to leave results in, instead of a fresh one below target/ferret
+    /// The output folder; the default is a new folder in target/ferret
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
-    /// How many runs at a time; the default is the number of processor cores
+    /// The number of parallel runs; the default is the number of CPU cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 
     #[command(flatten)]
     hold: HoldArg,
 
-    /// The client library to use, whatever the scenario says
+    /// The client library to use, overriding the scenario
     #[arg(long, value_name = "KIND", value_parser = client_parser())]
     client: Option<ClientKind>,
 
-    /// Shrink the first failing seed of each scenario to a minimal one (see `ferret shrink`)
+    /// Shrink the first failing run of each scenario to a minimal reproducer (see `ferret shrink`)
     #[arg(long)]
     shrink: bool,
 
-    /// How long to shrink each: 90s, 10m, 2h; a bare number is of seconds
+    /// The time limit for shrinking each failure: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = budget_parser, requires = "shrink")]
     shrink_budget: Duration,
 }
@@ -212,7 +213,7 @@ pub(crate) struct RunArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Planted {
     Bug(Sabotage),
-    /// Each scenario's own.
+    /// The bug named by each scenario's `matching-sabotage`.
     Matching,
 }
 
@@ -226,7 +227,7 @@ impl RunArgs {
         self.message_format
     }
 
-    /// The bug to plant in the runs of `scenario`, if it is not for the scenario to say.
+    /// Returns the bug that `--sabotage` plants in `scenario`, or `None` to use the scenario's setting.
     fn sabotage_of(&self, scenario: &Scenario) -> Option<Sabotage> {
         match self.sabotage? {
             Planted::Bug(bug) => Some(bug),
@@ -234,7 +235,7 @@ impl RunArgs {
         }
     }
 
-    /// Which runs must tell of the bug.
+    /// Returns which runs must detect the planted bug.
     fn must_tell(&self) -> MustTell {
         match self.sabotage {
             Some(Planted::Bug(bug)) => MustTell::One(bug),
@@ -243,7 +244,8 @@ impl RunArgs {
         }
     }
 
-    /// One seed that the user picked out runs alone; any other sweep runs the stored ones first.
+    /// Returns the seeds to run for `scenario`. Saved regression seeds come first, unless `--seed` selects a single
+    /// seed.
     fn seeds_of(&self, scenario: &Scenario, stored: &[u64]) -> Seeds {
         match (self.seed, self.seeds) {
             (Some(seed), _) => Seeds { stored: Vec::new(), first: seed, count: Some(1) },
@@ -264,13 +266,13 @@ pub(crate) fn run<S: Simulate>(
 ) -> io::Result<u8> {
     let format = args.message_format;
     if args.seeds.is_some_and(SeedRange::is_open) && args.budget.is_none() && args.max_fail.is_none() {
-        let why = "--seeds without an end never comes to one: add --budget 10m, --max-fail 1 or an end, as in --seeds \
+        let why = "--seeds without an end would run forever: add --budget 10m, --max-fail 1 or an end, as in --seeds \
                    1..100";
         return refuse(why, exit::USAGE, format, streams);
     }
     if args.seeds.is_some_and(SeedRange::is_open) && args.partition.is_some() {
-        let why = "--seeds without an end has no parts that could be merged: add an end, as in --seeds 1..400, or give \
-                   each machine seeds of its own and no --partition";
+        let why = "--seeds without an end cannot be partitioned: add an end, as in --seeds 1..400, or give \
+                   each machine a different range and omit --partition";
         return refuse(why, exit::USAGE, format, streams);
     }
     let mut selection = Selection::read(&args.paths);
@@ -339,7 +341,7 @@ pub(crate) fn run<S: Simulate>(
         plan,
         open: args.seeds.is_some_and(SeedRange::is_open),
         slice: args.partition,
-        // One seed that the user picked out need not show what a scenario's seeds show together.
+        // `sometimes` conditions apply to a set of seeds, so they are not required with `--seed`.
         sometimes: args.seed.is_none(),
         sabotage: selection.scenarios.iter().map(|scenario| args.sabotage_of(scenario)).collect(),
         must_tell: args.must_tell(),
@@ -353,11 +355,12 @@ pub(crate) fn run<S: Simulate>(
     };
     let swept = sweep.run(&args.hold.on(simulate), interrupt, &artifacts, args.message_format, streams)?;
     artifacts.write_summary(&swept.records, (&swept.record, &swept.unmade), Summary::Runs);
-    // First what is known: a search may end badly. What failed is told, and decides, whether it can be kept or not.
+    // Save failing seeds before shrinking, which may fail. An error while saving does not change the results or the
+    // exit code.
     if args.save_failures
         && let Err(error) = stored::save(&swept.records, streams.err)
     {
-        writeln!(streams.err, "ferret: failing seeds are not kept: {error}")?;
+        writeln!(streams.err, "ferret: failing seeds were not saved: {error}")?;
     }
     if args.shrink && artifacts.unwritten().is_none() {
         shrink_failures(args, (&sweep, &swept, &artifacts), (simulate, interrupt), streams)?;
@@ -374,7 +377,8 @@ pub(crate) fn run<S: Simulate>(
     artifacts.conclude(swept.verdict().exit_code(), format, streams)
 }
 
-/// Whether some scenario begins with a Warren that this program does not have: says so, and how to run the others.
+/// Returns an error message if a scenario starts from a Warren release that this build lacks. The message suggests a
+/// filter for the other scenarios.
 fn lacks_release(scenarios: &[Scenario]) -> Option<String> {
     let (lacking, why): (Vec<&Scenario>, Vec<String>) =
         scenarios.iter().filter_map(|scenario| Some((scenario, release_of(scenario).err()?))).unzip();
@@ -386,7 +390,8 @@ fn lacks_release(scenarios: &[Scenario]) -> Option<String> {
     Some(why)
 }
 
-/// Writes a reproducer beside the files of the first failing run of each scenario, or tells why there is none.
+/// Shrinks the first failing run of each scenario and writes a reproducer to its folder. Prints the reason if a run
+/// cannot be shrunk.
 fn shrink_failures<S: Simulate>(
     args: &RunArgs,
     (sweep, swept, artifacts): (&Sweep<'_>, &Swept, &Artifacts),
@@ -421,7 +426,7 @@ fn shrink_failures<S: Simulate>(
             found_by: &record.replay,
         };
         let out = artifacts.folder_of(run).join(format!("{}-{}.repro.toml", scenario.name, run.seed));
-        // For programs, standard output has one object per run and nothing else.
+        // In JSON mode, standard output must contain only one object per run.
         let mut nowhere = io::sink();
         let quiet = args.message_format == MessageFormat::Json;
         let Streams { out: stdout, err, out_style, err_style, progress } = streams;

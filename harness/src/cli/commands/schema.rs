@@ -1,4 +1,4 @@
-//! `ferret schema`: the JSON schemas of what people write and of what runs leave.
+//! `ferret schema`: prints the JSON schemas of input files and result files.
 
 use std::io;
 
@@ -19,7 +19,7 @@ Editors with a TOML language server complete and check scenarios whose first lin
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SchemaArgs {
-    /// Of what
+    /// The file format
     #[arg(value_name = "WHAT", value_enum, default_value_t = What::Scenario)]
     what: What,
 }
@@ -32,9 +32,9 @@ enum What {
     Gate,
     /// run.json: one scenario, one seed
     Run,
-    /// sweep.json: many runs as one
+    /// sweep.json: the summary of a set of runs
     Sweep,
-    /// gate.json: what a policy says of them
+    /// gate.json: the results of a policy's checks
     Verdict,
 }
 

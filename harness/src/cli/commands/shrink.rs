@@ -1,4 +1,4 @@
-//! `ferret shrink`, and what `ferret run --shrink` does with a failing seed: a small scenario that fails the same way.
+//! `ferret shrink` and `ferret run --shrink`: reduce a failing run to a small scenario that fails the same way.
 
 use std::{
     io,
@@ -45,18 +45,18 @@ const EXAMPLES: &str = "\
 Examples:
   ferret shrink scenarios/gate/quorum-leader-loss.toml --seed 17
       From a seed that fails to a small scenario that violates the same invariant: fewer faults,
-      messages, clients, queues and nodes, shorter faults, an earlier end, plainer weather.
-      Writes quorum-leader-loss-17.repro.toml: concrete, with nothing left to chance but the seed.
+      messages, clients, queues and nodes, shorter faults, an earlier end, fewer link impairments.
+      Writes quorum-leader-loss-17.repro.toml: a scenario with fixed steps and a fixed seed.
   ferret shrink my.toml --seed 17 --invariant durability --budget 5m
-      The one invariant to keep violated, if there are several, and five minutes instead of one.
+      Selects the invariant that must stay violated, and searches for five minutes instead of one.
   ferret run scenarios/smoke --seeds 1..50 --sabotage forget-vote --shrink
-      The same for the first failing seed of each scenario of a sweep.
+      Shrinks the first failing seed of each scenario of a sweep.
   ferret replay my-17.repro.toml
-      What to do with the result: see it fail again, today or after a change.
+      Replays the result, to reproduce the failure or to verify a fix.
 
 Ctrl-C ends the search early and keeps the best so far.
 
-Only violations and panics are shrunk. Exit codes: 100 shrunk, for it fails · 0 the seed passes,
+Only violations and panics are shrunk. Exit codes: 100 failure shrunk · 0 the seed passes,
 there is nothing to shrink · the run's own (99, 102, 104, …) if it fails otherwise, or by another
 invariant than the one asked for · 5 interrupted before it was known to fail · 2, 3, 4 as in
 `ferret run`";
@@ -73,19 +73,19 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
 
-    /// The invariant to keep violated (or `panic`); the default is the first one that is
+    /// The invariant that must stay violated (or `panic`); the default is the first violated invariant
     #[arg(long, value_name = "NAME", value_parser = goal)]
     invariant: Option<Goal>,
 
-    /// Plant a bug in every node, whatever the scenario says
+    /// Plant a bug in every node, overriding the scenario
     #[arg(long, value_name = "NAME", value_parser = sabotage_parser())]
     sabotage: Option<Sabotage>,
 
-    /// The client library to use, whatever the scenario says
+    /// The client library to use, overriding the scenario
     #[arg(long, value_name = "KIND", value_parser = client_parser())]
     client: Option<ClientKind>,
 
-    /// How long to search: 90s, 10m, 2h; a bare number is of seconds
+    /// The time limit for the search: 90s, 10m, 2h; the default unit is seconds
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = budget_parser)]
     budget: Duration,
 
@@ -93,7 +93,7 @@ pub(crate) struct ShrinkArgs {
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 
-    /// How many runs at a time; the default is the number of processor cores
+    /// The number of parallel runs; the default is the number of CPU cores
     #[arg(long, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 }
@@ -103,16 +103,16 @@ fn goal(text: &str) -> Result<Goal, String> {
     Goal::from_name(text).ok_or_else(|| format!("there is no invariant `{text}`; {}", suggestion(text, &known)))
 }
 
-/// A search and its means.
+/// The inputs and limits for shrinking one failing run.
 pub(crate) struct Search<'a> {
-    /// The scenario as its file says it, with what the command line changed.
+    /// The scenario, with command-line overrides applied.
     pub(crate) scenario: &'a Scenario,
     pub(crate) seed: u64,
-    /// What to keep; the first failure of the run if `None`.
+    /// The failure to preserve. `None` selects the run's first failure.
     pub(crate) goal: Option<Goal>,
     pub(crate) budget: Duration,
     pub(crate) workers: usize,
-    /// The command that showed the failure.
+    /// The command line that produced the failure.
     pub(crate) found_by: &'a str,
 }
 
@@ -145,7 +145,7 @@ pub(crate) fn shrink<S: Simulate>(
     let mut changed = scenario.clone();
     changed.sabotage = args.sabotage.or(scenario.sabotage);
     changed.run.client = args.client.unwrap_or(scenario.run.client);
-    // What the seed draws is what failed; it is drawn no more from here on.
+    // Turn the swarm's faults for this seed into fixed steps, so that shrinking does not generate new ones.
     let changed = Scenario { swarm: None, ..changed.drawn_by_swarm(seed) };
     let found_by = run::replay_line(scenario, seed, args.sabotage, args.client);
     let search = Search {
@@ -166,8 +166,8 @@ pub(crate) fn shrink<S: Simulate>(
 }
 
 impl Search<'_> {
-    /// Shrinks, tells of it on the output, and writes the file, whose path it gives. `Err` is the
-    /// verdict of a run that shows nothing to keep.
+    /// Shrinks the scenario, prints the result, writes the reproducer and returns its path. If the run has no failure
+    /// to preserve, the inner `Err` is its verdict.
     pub(crate) fn run<S: Simulate>(
         &self,
         simulate: &S,
@@ -194,7 +194,8 @@ impl Search<'_> {
         let concrete = Scenario::parse(&concrete.path, &concrete.to_toml())
             .map_err(|problems| io::Error::other(format!("a concrete scenario is not valid: {problems:?}")))?;
         let mut laboratory = Laboratory::new(simulate, interrupt, streams, goal, (self.workers, self.budget));
-        // A timeline that waited for a leader may begin a tick off, and miss.
+        // In the concrete timeline, a step that waited for a leader may start one tick off and miss the failure. In
+        // that case, start from the original scenario.
         let start = laboratory.try_one(&concrete).unwrap_or_else(|| {
             let mut drawn = prepared(self.scenario.clone(), goal);
             drawn.run.seeds = Seeds { from: self.seed, count: 1 };
@@ -223,13 +224,13 @@ impl Search<'_> {
             writeln!(streams.out, "  {}", best.scenario.step(step))?;
         }
         if !exact {
-            writeln!(streams.out, "  (the concrete timeline is not to the tick that of the seed)")?;
+            writeln!(streams.out, "  (the timing of the concrete timeline differs slightly from the original run)")?;
         }
         writeln!(streams.out, "  replay: ferret replay {}", warren_types::text::quoted(&repro.shown()))?;
         Ok(Ok(repro))
     }
 
-    /// Why a run that shows `shown` is not shrunk.
+    /// Explains why a run is not shrunk. `shown` lists the shrinkable failures that the run does have.
     fn nothing_to_keep(&self, record: &RunRecord, shown: &[Goal]) -> String {
         let wanted = match self.goal {
             None => "nothing is violated".to_owned(),
@@ -270,7 +271,7 @@ impl Search<'_> {
     }
 }
 
-/// What is told of a run that fails, and not by what can be kept while the rest is taken away.
+/// Returns the message for a failure that is neither an invariant violation nor a panic, and so cannot be shrunk.
 pub(crate) fn beyond_shrinking(verdict: Verdict) -> String {
     if verdict == Verdict::Violated {
         return "it fails by a finding about its clients, and only violated invariants and panics are shrunk"
@@ -279,13 +280,13 @@ pub(crate) fn beyond_shrinking(verdict: Verdict) -> String {
     format!("it ends with \"{}\", and only violations and panics are shrunk", verdict_name(verdict))
 }
 
-/// What the name of a reproducer ends with.
+/// The suffix of a reproducer's scenario name.
 const REPRO: &str = "-repro";
 
-/// A scenario that asks for the goal and for nothing else.
+/// Renames `scenario` as a reproducer, and removes its tags and all expectations except `goal`.
 fn prepared(mut scenario: Scenario, goal: Goal) -> Scenario {
     if !scenario.name.ends_with(REPRO) {
-        // A name has ASCII characters only.
+        // Scenario names are ASCII, so truncation cannot split a character.
         scenario.name.truncate(NAME_BYTES_MAX - REPRO.len());
         scenario.name += REPRO;
     }
@@ -298,8 +299,8 @@ fn prepared(mut scenario: Scenario, goal: Goal) -> Scenario {
     scenario
 }
 
-/// The first record of each scenario that fails by what can be shrunk, by index; or else the first that fails
-/// otherwise.
+/// Returns, for each scenario, the index of its first shrinkable failure, or of its first failure if none is
+/// shrinkable.
 pub(crate) fn first_failures(records: &[RunRecord]) -> Vec<usize> {
     let mut firsts: Vec<(&str, bool, usize)> = Vec::new();
     for (index, record) in records.iter().enumerate() {

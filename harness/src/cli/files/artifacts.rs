@@ -1,14 +1,14 @@
-//! What runs leave on disk.
+//! Writes the result files of runs and sweeps.
 //!
 //! ```text
-//! DIR/sweep.json                              what was planned, what was run, by which program
-//! DIR/gate.json                               what a policy says of it
-//! DIR/report.html                             all runs, with links to each; or the only run in full
-//! DIR/junit.xml, summary.md                   all runs
-//! DIR/SCENARIO/seed-N/run.json                the record
+//! DIR/sweep.json                              the plan, the finished runs and the build
+//! DIR/gate.json                               the results of the policy's checks
+//! DIR/report.html                             an index of all runs, or the report of the only run
+//! DIR/junit.xml, summary.md                   summaries of all runs
+//! DIR/SCENARIO/seed-N/run.json                the run record
 //! DIR/SCENARIO/seed-N/history.jsonl.gz        a header line, then one event per line
-//! DIR/SCENARIO/seed-N/report.html             this run with the events that it has not forgotten
-//! DIR/SCENARIO/seed-N/drawn.toml              the scenario that the swarm drew for the seed, if one did
+//! DIR/SCENARIO/seed-N/report.html             the run's report, with the events still in memory
+//! DIR/SCENARIO/seed-N/drawn.toml              the generated scenario (swarm runs only)
 //! ```
 
 use std::{
@@ -46,23 +46,24 @@ use crate::{
     run::event_log,
 };
 
-/// What a run has of its events: those in memory, and all of them on disk if it has forgotten any.
+/// A run's events: the in-memory history and, if events were evicted from it, the complete spool on disk.
 type Events<'a> = (&'a History, Option<&'a Spool>);
 
-/// The folder of one call of `ferret run`, which no other call writes to meanwhile.
+/// The locked output folder of one `ferret` invocation.
 ///
-/// A disk that fills up in the midst of a sweep takes its files, not its verdicts: what cannot be written is noted, no
-/// run is begun any more, and the call tells what it knows and ends with [`Artifacts::conclude`].
+/// A write error during a sweep, such as a full disk, does not lose the verdicts. The error is recorded, no more runs
+/// start, the results so far are printed, and [`Artifacts::finish`] reports the error.
 pub(crate) struct Artifacts {
-    /// Never freed, so that the options of runs, which are copied from thread to thread, can name it.
+    /// The folder's path. It is leaked so that the run options, which are copied between threads, can refer to it.
     folder: &'static Path,
     lock: Option<OutLock>,
-    /// Of the first file that could not be written.
+    /// The first error from writing a result file.
     unwritten: OnceLock<io::Error>,
 }
 
 impl Artifacts {
-    /// `out`, or a fresh folder below `target/ferret` with `target/ferret/latest` pointing to it.
+    /// Creates and locks the folder `out`. Without `out`, creates a new folder in `target/ferret` and points
+    /// `target/ferret/latest` to it.
     pub(crate) fn create(out: Option<&Path>) -> io::Result<Self> {
         if let Some(out) = out {
             return Self::hold(out.to_owned());
@@ -85,19 +86,20 @@ impl Artifacts {
         Ok(Self { folder: folder.leak(), lock, unwritten: OnceLock::new() })
     }
 
-    /// The same, without what a former call has left there. `inputs` are files and folders that are still to be read.
+    /// Creates the output folder like [`Self::create`], and removes earlier results from it. `inputs` are paths that
+    /// must be preserved.
     ///
     /// # Errors
-    /// Of the system's; `Ok(Err)` says that one of the inputs, or something of another's, would be replaced.
+    /// The outer error is an I/O error. The inner error means that an input or an unrelated file would be overwritten.
     pub(crate) fn anew(
         out: Option<&Path>,
         inputs: &[&Path],
         streams: &mut Streams<'_>,
     ) -> io::Result<Result<Self, String>> {
-        // First the lock: what is there may be another call's that has not ended.
+        // Take the lock first: existing files may belong to a process that is still running.
         let artifacts = Self::create(out)?;
         if let Some(out) = out {
-            let former = Former::find(out).map_err(at("look into", out))?;
+            let former = Former::find(out).map_err(at("list", out))?;
             if let Some(needed) = former.needed(inputs) {
                 let (needed, out) = (needed.shown(), out.shown());
                 return Ok(Err(format!(
@@ -106,7 +108,7 @@ impl Artifacts {
             }
             if let Some(foreign) = former.foreign() {
                 return Ok(Err(format!(
-                    "{} would be replaced, and no earlier call left it: name another folder with --out, or \
+                    "{} would be replaced, but is not an earlier Ferret result: name another folder with --out, or \
                      remove it",
                     foreign.shown()
                 )));
@@ -114,31 +116,31 @@ impl Artifacts {
             let runs = former.remove().map_err(at("clear", out))?;
             if runs > 0 {
                 let runs = if runs == 1 { "1 run".to_owned() } else { format!("{runs} runs") };
-                writeln!(streams.err, "removed {runs} of an earlier call from {}", out.shown())?;
+                writeln!(streams.err, "removed {runs} of an earlier invocation from {}", out.shown())?;
             }
         }
         Ok(Ok(artifacts))
     }
 
-    /// Notes what could not be written.
+    /// Records the error of a failed write, to be reported at the end.
     pub(crate) fn note(&self, written: io::Result<()>) {
         if let Err(error) = written {
-            // Later ones follow from the first, or say the same.
+            // Keep only the first error. Later errors usually have the same cause.
             let _ = self.unwritten.set(error);
         }
     }
 
-    /// Why there are files missing, if there are.
+    /// Returns the first error from writing a result file, if any.
     pub(crate) fn unwritten(&self) -> Option<&io::Error> {
         self.unwritten.get()
     }
 
-    /// The last words of a call: where its report is, for people, or why there is none, which then decides the exit
-    /// code.
+    /// Prints the report's path (in human-readable mode) and returns `code`. If a write failed, reports that error and
+    /// returns the usage exit code instead.
     pub(crate) fn conclude(&self, code: u8, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
         if self.lock.as_ref().is_some_and(|lock| !lock.stands()) {
-            let why = io::Error::new(io::ErrorKind::NotFound, "somebody has removed what was in it meanwhile");
-            self.note(Err(at("leave results in", self.folder)(why)));
+            let why = io::Error::new(io::ErrorKind::NotFound, "the folder's contents were removed during the run");
+            self.note(Err(at("write results to", self.folder)(why)));
         }
         let Some(error) = self.unwritten() else {
             if format == MessageFormat::Human {
@@ -147,7 +149,7 @@ impl Artifacts {
             return Ok(code);
         };
         let remedy = writing::remedy(error).unwrap_or("name another place");
-        let why = format!("{error}; {remedy}. What is known is above; its files are not complete");
+        let why = format!("{error}; {remedy}. The results so far are printed above; the result files are incomplete");
         refuse(&why, exit::USAGE, format, streams)
     }
 
@@ -172,7 +174,8 @@ impl Artifacts {
         self.note(json.and_then(|json| write_file(&self.folder.join(SWEEP_FILE), json)));
     }
 
-    /// Writes the files of all runs together. `sweep` says where each record is, `unmade` what there is none of.
+    /// Writes the summary files of a sweep. `sweep` gives the folder of each run, and the planned runs that did not
+    /// start.
     pub(crate) fn write_summary(&self, records: &[RunRecord], sweep: (&SweepRecord, &Unmade), summary: Summary<'_>) {
         self.note(self.try_write_summary(records, sweep, summary));
     }
@@ -192,11 +195,11 @@ impl Artifacts {
                 (render_gate_junit(records, unmade, gate), render_gate_markdown(records, unmade, *verdict, gate))
             }
         };
-        // The short ones first: there may be room for them where there is none for the report.
+        // Write the small files first: they may fit on a disk that has no space for the report.
         write_file(&self.folder.join("junit.xml"), junit)?;
         write_file(&self.folder.join("summary.md"), markdown)?;
         let pages: Vec<String> = runs.iter().map(|run| format!("{}/{PAGE_FILE}", run.folder)).collect();
-        // The page of the only run may stand for the whole if there should be no other, or it failed.
+        // Use the only run's report as the top-level report if its verdict equals the sweep's verdict.
         if let ([page], [record]) = (&pages[..], records)
             && record.verdict == *verdict
         {
@@ -210,15 +213,15 @@ impl Artifacts {
     }
 }
 
-/// What the files of all runs tell.
+/// Selects the content of a sweep's summary files.
 #[derive(Clone, Copy)]
 pub(crate) enum Summary<'a> {
     Runs,
-    /// What a policy says of them first.
+    /// The gate's checks, followed by the runs.
     Gate(&'a GateRecord),
 }
 
-/// Which runs leave their history.
+/// Which runs write their event history to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Keep {
     /// Every run
@@ -242,7 +245,7 @@ pub(crate) fn write_live_run(
     try_write_run(folder, record, ledger, (history, None), Keep::All).inspect_err(|_| remove_run(folder))
 }
 
-/// The ledger in a run's `run.json`, if it has one.
+/// Reads the message ledger from a run's `run.json`, if it has one.
 pub(crate) fn read_ledger(folder: &Path) -> Option<MessageLedger> {
     #[derive(serde::Deserialize)]
     struct WithLedger {
@@ -253,7 +256,7 @@ pub(crate) fn read_ledger(folder: &Path) -> Option<MessageLedger> {
 
 fn remove_run(folder: &Path) {
     for file in OF_RUN {
-        // Most were not written. A later call removes those that stay.
+        // Ignore errors: most of the files do not exist, and a later invocation removes leftovers.
         let _ = fs::remove_file(folder.join(file));
     }
     let _ = fs::remove_dir(folder);
@@ -277,11 +280,12 @@ fn try_write_run(
     write_history(&folder.join(HISTORY_FILE), record, events)
 }
 
-/// Writes a record that was judged anew into the files of its run.
+/// Updates a run's `run.json` and report after its verdict has changed.
 pub(crate) fn write_record(folder: &Path, record: &RunRecord) -> io::Result<()> {
     write_json(folder, record, read_ledger(folder).as_ref())?;
     let page = read_own(&page_in(folder)).map_err(at("read", &page_in(folder)))?;
-    let page = rejudge_run_html(&page, record).ok_or_else(|| io::Error::other("the run's page is not ours"))?;
+    let page = rejudge_run_html(&page, record)
+        .ok_or_else(|| io::Error::other("the run's report was not written by Ferret"))?;
     write_file(&page_in(folder), page)
 }
 
@@ -289,7 +293,7 @@ fn page_in(folder: &Path) -> PathBuf {
     folder.join(PAGE_FILE)
 }
 
-/// Writes the scenario that a run was of: what a swarm drew, ready to be run without it.
+/// Writes the scenario that the swarm generated for a run. The file reproduces the run without `--swarm`.
 pub(crate) fn write_drawn(path: &Path, record: &RunRecord) -> io::Result<()> {
     write_file(path, &record.scenario.text)
 }
@@ -302,7 +306,8 @@ fn write_json(folder: &Path, record: &RunRecord, ledger: Option<&MessageLedger>)
     )
 }
 
-/// Writes a run's events. The header says of which run they are, and how many, so that no others pass for them.
+/// Writes a run's events. The header holds the trace hash and event count, so readers can detect a mismatched or
+/// truncated file.
 fn write_history(path: &Path, record: &RunRecord, events: Events<'_>) -> io::Result<()> {
     try_write_history(path, record, events).map_err(at("write", path))
 }
@@ -333,8 +338,9 @@ fn try_write_history(path: &Path, record: &RunRecord, (history, spool): Events<'
     }
 }
 
-/// Why `file` is not to be written: it is there, and is no `kind`, by what `is_one` says of its text.
+/// Returns an error message if `file` exists and `is_expected` rejects its content. `kind` names the expected type of
+/// file.
 pub(crate) fn not_ours(file: &Path, kind: &str, is_one: impl FnOnce(&str) -> bool) -> Option<String> {
     let ours = !file.exists() || read_text(file).is_ok_and(|text| is_one(&text));
-    (!ours).then(|| format!("{} exists and is no {kind}: name another file, or remove it", file.shown()))
+    (!ours).then(|| format!("{} exists and is not a {kind}: name another file, or remove it", file.shown()))
 }

@@ -1,11 +1,11 @@
-//! Which build of Ferret this is: what decides whether a trace hash can be expected to come again.
+//! Identifies this build of Ferret. A trace hash is guaranteed to be reproducible only on the same build.
 
 use std::{env, fs, sync::OnceLock};
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A hash of the program's own file, 16 hexadecimal digits; `unknown` if it cannot be read. Two builds of the same
-/// source may differ in it, two builds that differ in what they do always do.
+/// Returns the hash of the running executable as 16 hex digits, or `unknown` if it cannot be read. Builds that behave
+/// differently always have different ids. Builds of the same source may also differ.
 pub(crate) fn build_id() -> &'static str {
     static ID: OnceLock<String> = OnceLock::new();
     ID.get_or_init(|| {
@@ -14,14 +14,14 @@ pub(crate) fn build_id() -> &'static str {
     })
 }
 
-/// What `ferret --version` prints. The commit is known where the program was installed from a repository, or where its
-/// builder has set FERRET_COMMIT (see `build.rs`).
+/// Returns the text for `ferret --version`. It includes the commit if Ferret was installed from a repository or built
+/// with `FERRET_COMMIT` set (see `build.rs`).
 pub(crate) fn version() -> String {
     let commit = option_env!("FERRET_COMMIT").map(|commit| format!("commit {commit}, ")).unwrap_or_default();
     format!("ferret {} ({commit}build {})", env!("CARGO_PKG_VERSION"), build_id())
 }
 
-/// The program, as sweeps and baselines name it: its version, and its [`build_id`].
+/// Returns the version and [`build_id`], as recorded in sweeps and baselines.
 pub(crate) fn program() -> String {
     format!("ferret {} {}", env!("CARGO_PKG_VERSION"), build_id())
 }

@@ -1,8 +1,8 @@
-//! Scenarios that the program brings along, for whoever has no checkout: `builtin:smoke` is a folder of them,
+//! Scenarios embedded in the binary, for use without a source checkout. `builtin:smoke` names a folder, and
 //! `builtin:smoke/one-way-cut.toml` a file.
 //!
-//! They have a prefix of their own, and are never a stand-in for a path that is not there: a job that looks for its
-//! scenarios in the wrong folder must fail, not run others and pass.
+//! They require the prefix and are never a fallback for a missing path. A CI job with a wrong path must fail, not pass
+//! by running other scenarios.
 
 use std::{
     io::{self, ErrorKind},
@@ -14,16 +14,16 @@ use crate::gate;
 
 const PREFIX: &str = "builtin:";
 
-/// By path below `scenarios/`, sorted.
+/// The path (relative to `scenarios/`) and text of each built-in scenario, sorted by path.
 static SCENARIOS: OnceLock<Vec<(&str, &str)>> = OnceLock::new();
 
-/// Hands the program's own scenarios in: the path below `scenarios/` and the text of each file there. To be called
-/// once, before the command line is run; without it there are none.
+/// Registers the built-in scenarios, each as a path relative to `scenarios/` and its text. Call this once before
+/// running the command line; otherwise there are no built-in scenarios.
 pub fn bring_scenarios(files: impl IntoIterator<Item = (&'static str, &'static str)>) {
     let is_scenario = |path: &str| path.ends_with(".toml") && !gate::is_policy(Path::new(path));
     let mut scenarios: Vec<_> = files.into_iter().filter(|(path, _)| is_scenario(path)).collect();
     scenarios.sort_unstable();
-    // A second call changes nothing: the first one's scenarios may be in use.
+    // Ignore a second registration, because the first set of scenarios may be in use.
     let _ = SCENARIOS.set(scenarios);
 }
 
@@ -31,7 +31,7 @@ fn scenarios() -> &'static [(&'static str, &'static str)] {
     SCENARIOS.get().map_or(&[], Vec::as_slice)
 }
 
-/// The path below `scenarios/` of one that means the program's own.
+/// Returns `path` without its `builtin:` prefix, or `None` if it has no such prefix.
 fn inner(path: &Path) -> Option<&str> {
     path.to_str()?.strip_prefix(PREFIX).map(|inner| inner.trim_end_matches('/'))
 }
@@ -40,13 +40,13 @@ pub(crate) fn is_builtin(path: &Path) -> bool {
     inner(path).is_some()
 }
 
-/// The text of a file; `None` if `path` is none of the program's own.
+/// Returns the text of the built-in scenario at `path`, if there is one.
 pub(crate) fn text(path: &Path) -> Option<&'static str> {
     let inner = inner(path)?;
     scenarios().iter().find(|(path, _)| *path == inner).map(|(_, text)| *text)
 }
 
-/// The file or all files of the folder that `path` names; `None` if it does not mean the program's own.
+/// Lists the built-in scenarios at or below `path`. Returns `None` if `path` has no `builtin:` prefix.
 pub(crate) fn files(path: &Path) -> Option<io::Result<Vec<PathBuf>>> {
     let inner = inner(path)?;
     let is_meant = |file: &str| {
@@ -58,7 +58,8 @@ pub(crate) fn files(path: &Path) -> Option<io::Result<Vec<PathBuf>>> {
     Some(if files.is_empty() { Err(unknown(inner)) } else { Ok(files) })
 }
 
-/// Names what is in the folder that was meant, or else the folders.
+/// Builds the error for an unknown built-in path. It lists the files of the named folder, or all folders if that folder
+/// is unknown.
 fn unknown(wanted: &str) -> io::Error {
     let folder = wanted.split_once('/').map(|(folder, _)| format!("{folder}/"));
     let within = |path: &&str| folder.as_ref().is_some_and(|folder| path.starts_with(folder));
@@ -69,10 +70,10 @@ fn unknown(wanted: &str) -> io::Error {
     }
     let known: Vec<String> = known.iter().map(|path| format!("{PREFIX}{path}")).collect();
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-    io::Error::new(ErrorKind::NotFound, format!("the program has no such scenarios; it has {known}"))
+    io::Error::new(ErrorKind::NotFound, format!("no such built-in scenario; available: {known}"))
 }
 
-/// What to say of a path that is not there, if the program has one like it.
+/// Returns the `builtin:` equivalent of a path in `scenarios/`, if any, to suggest when the path does not exist.
 pub(crate) fn like(path: &Path) -> Option<String> {
     let inner = path.to_str()?.trim_start_matches("./").strip_prefix("scenarios")?.trim_matches('/');
     let own = PathBuf::from(format!("{PREFIX}{inner}"));

@@ -1,10 +1,9 @@
-//! What a former call left in the folder that `--out` names.
+//! Finds and removes the results of a previous invocation in the `--out` folder.
 //!
-//! Runs of other seeds or scenarios must not stand beside the new ones, where they look as if they belonged to them. So
-//! what Ferret wrote there is removed, file by file: the files of a run, where a `run.json` shows that they are, and
-//! those of the whole, where a `sweep.json` does. Everything else stays, reproducers among it: they are finds. Links
-//! are not followed. Where something of another's, be it a link, has the name of a file that Ferret is to write, the
-//! call must not begin.
+//! Old runs would look like part of the new sweep, so they are removed file by file. A run's files are removed only if
+//! Ferret wrote its `run.json`, and summary files only if Ferret wrote `sweep.json`. All other files stay, including
+//! reproducers. Symlinks are not followed. If an unrelated file or symlink has the name of a result file, the command
+//! must not start.
 
 use std::{
     fs, io,
@@ -16,7 +15,7 @@ use crate::cli::files::{
     reading::read,
 };
 
-/// Files that a former call left, and the folders that are empty without them, the inner ones first.
+/// The result files of a previous invocation, and their folders (innermost first).
 #[derive(Debug, Default)]
 pub(crate) struct Former {
     files: Vec<PathBuf>,
@@ -26,7 +25,7 @@ pub(crate) struct Former {
 }
 
 impl Former {
-    /// Looks at the folder of a call. Nothing is there if the folder is not.
+    /// Scans `folder` for previous results. A missing folder counts as empty.
     pub(crate) fn find(folder: &Path) -> io::Result<Self> {
         let mut former = Self::default();
         if is_ours(&folder.join(SWEEP_FILE), "results_hash") {
@@ -38,7 +37,7 @@ impl Former {
             let (runs, others): (Vec<_>, Vec<_>) =
                 seeds.into_iter().partition(|seed| is_ours(&seed.join(RUN_FILE), "trace_hash"));
             for other in others {
-                // A drawn scenario stands alone where a call ended in the midst of the run.
+                // `drawn.toml` is not a conflict: an aborted run may have left only that file.
                 former.note_foreign(&other, &[RUN_FILE, HISTORY_FILE, PAGE_FILE]);
             }
             let before = former.runs;
@@ -55,12 +54,12 @@ impl Former {
         Ok(former)
     }
 
-    /// The first of what stands in the place of one of Ferret's files, and is none of a former call's.
+    /// Returns the first path that has the name of a result file but was not written by Ferret.
     pub(crate) fn foreign(&self) -> Option<&Path> {
         self.foreign.as_deref()
     }
 
-    /// The first of the files that is one of those, or below one of those, that are still needed.
+    /// Returns the first previous result file that is one of `inputs`, or inside one of them.
     pub(crate) fn needed(&self, inputs: &[&Path]) -> Option<&Path> {
         let inputs: Vec<PathBuf> = inputs.iter().filter_map(|input| fs::canonicalize(input).ok()).collect();
         let needed = |file: &&PathBuf| {
@@ -69,7 +68,7 @@ impl Former {
         self.files.iter().find(needed).map(PathBuf::as_path)
     }
 
-    /// Removes it all; how many runs it were.
+    /// Removes the previous results and any folders that become empty. Returns the number of runs removed.
     pub(crate) fn remove(&self) -> io::Result<usize> {
         for file in &self.files {
             fs::remove_file(file)?;
@@ -95,7 +94,7 @@ impl Former {
     }
 }
 
-/// The folders in a folder, by name; those that links lead to are not.
+/// Returns the subfolders of `folder`, sorted by name, excluding symlinks.
 fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -112,13 +111,13 @@ fn folders(folder: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(folders)
 }
 
-/// `seed-17`.
+/// Returns whether the folder has a name such as `seed-17`.
 fn is_seed(folder: &Path) -> bool {
     let name = folder.file_name().and_then(|name| name.to_str());
     name.and_then(|name| name.strip_prefix("seed-")).is_some_and(|seed| seed.parse::<u64>().is_ok())
 }
 
-/// Whether Ferret wrote that file: an object with a version, and with a key that only it has.
+/// Returns whether Ferret wrote `file`: it must be a JSON object with a version and the Ferret-specific `key`.
 fn is_ours(file: &Path, key: &str) -> bool {
     let object = read(file).ok().and_then(|text| serde_json::from_slice::<serde_json::Value>(&text).ok());
     object.is_some_and(|object| object["version"].is_u64() && object[key].is_string())

@@ -1,4 +1,4 @@
-//! The names of what runs leave on disk.
+//! The names of result files and folders.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ pub(crate) const HISTORY_FILE: &str = "history.jsonl.gz";
 
 pub(crate) const PAGE_FILE: &str = "report.html";
 
-/// What a run leaves.
+/// The files in the folder of a single run.
 pub(crate) const OF_RUN: &[&str] = &[RUN_FILE, HISTORY_FILE, PAGE_FILE, "drawn.toml"];
 
-/// What all runs together leave.
+/// The summary files in the top-level folder of a sweep.
 pub(crate) const OF_ALL_RUNS: &[&str] = &[SWEEP_FILE, "gate.json", PAGE_FILE, "junit.xml", "summary.md"];
 
 pub(crate) fn seed_folder(seed: u64) -> String {
     format!("seed-{seed}")
 }
 
-/// A folder name for each scenario: its own name, numbered when two files use the same.
+/// Returns a folder name for each scenario: its name, with a numeric suffix for duplicates.
 pub(crate) fn folder_names(scenarios: &[&str]) -> Vec<String> {
     let mut used: BTreeMap<&str, u32> = BTreeMap::new();
     let names = scenarios.iter().map(|name| {

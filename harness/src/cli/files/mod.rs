@@ -1,4 +1,4 @@
-//! What the command line reads and writes: scenarios, the folders of runs, the lock on them.
+//! File access for the command line: loading scenarios, and reading, writing and locking result folders.
 
 pub(crate) mod artifacts;
 pub(crate) mod build_id;

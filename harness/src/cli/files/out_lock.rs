@@ -1,8 +1,8 @@
-//! One call at a time writes into a folder.
+//! Locks an output folder, so that only one Ferret process writes to it.
 //!
-//! A second one would take the files of the first for those of a call that has ended, and remove them. The lock is the
-//! system's (`flock`), so it goes with its process, however that ends. The lock's file names the holder; it is removed
-//! at the end, and one that a killed call has left holds nothing.
+//! Without the lock, a second process would delete the first one's files as old results. The lock uses `flock`, so the
+//! OS releases it whenever the process exits. The lock file names the holder and is removed on exit. A stale file left
+//! by a killed process does not block other processes.
 
 use std::{
     env,
@@ -18,27 +18,27 @@ use warren_types::text::quoted;
 use crate::cli::files::writing::at;
 
 const LOCK_FILE: &str = ".ferret.lock";
-/// So much of another call's command is shown.
+/// The maximum length of the lock holder's command line in error messages.
 const COMMAND_CHARACTERS_MAX: usize = 200;
 
-/// Held until it is dropped.
+/// An exclusive lock on an output folder, released on drop.
 #[derive(Debug)]
 pub(crate) struct OutLock {
     path: PathBuf,
-    /// Closing it unlocks.
+    /// Closing this file releases the lock.
     _file: File,
 }
 
 impl OutLock {
-    /// Whether it is still there. If not, somebody has removed the folder, or emptied it.
+    /// Returns whether the lock file still exists. If not, the folder was removed or emptied.
     pub(crate) fn stands(&self) -> bool {
         self.path.exists()
     }
 
-    /// Locks `folder`, which exists. `None` where the file system has no locks.
+    /// Locks `folder`, which must exist. Returns `None` if the file system does not support locks.
     ///
     /// # Errors
-    /// When another call holds it, whose command the error names, or nothing can be written there.
+    /// Fails if the folder is not writable, or if another process holds the lock. The error names the holder's command.
     pub(crate) fn take(folder: &Path) -> io::Result<Option<Self>> {
         let path = folder.join(LOCK_FILE);
         loop {
@@ -49,20 +49,21 @@ impl OutLock {
                 Ok(()) => {}
                 Err(TryLockError::WouldBlock) => {
                     let mut holder = String::new();
-                    // Nothing is there yet if the other call has only just begun.
+                    // The file is still empty if the holder has only just taken the lock.
                     let _ = file.read_to_string(&mut holder);
-                    let holder = if holder.is_empty() { "another call of ferret" } else { holder.trim_end() };
-                    let why = format!("{holder} is writing its results there: wait for its end");
+                    let holder = if holder.is_empty() { "another ferret process" } else { holder.trim_end() };
+                    let why = format!("{holder} is writing its results there: wait for it to finish");
                     return Err(at("write to", folder)(io::Error::new(ErrorKind::ResourceBusy, why)));
                 }
                 Err(TryLockError::Error(_)) => return Ok(None),
             }
-            // The holder before may have removed the file after it was opened here: then the lock is on nothing.
+            // The previous holder may have unlinked the file after it was opened here. A lock on an unlinked file
+            // protects nothing, so retry.
             let same = |there: fs::Metadata, here: fs::Metadata| (there.dev(), there.ino()) == (here.dev(), here.ino());
             if !fs::metadata(&path).is_ok_and(|there| file.metadata().is_ok_and(|here| same(there, here))) {
                 continue;
             }
-            // The name is for people: the lock holds without it, also on a full disk.
+            // The holder's name is only informational. The lock works even if this write fails, as on a full disk.
             let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", this_call()));
             return Ok(Some(Self { path, _file: file }));
         }
@@ -71,12 +72,12 @@ impl OutLock {
 
 impl Drop for OutLock {
     fn drop(&mut self) {
-        // The folder may be gone.
+        // Ignore errors: the folder may have been deleted.
         let _ = fs::remove_file(&self.path);
     }
 }
 
-/// `ferret run a.toml --out x` (process 17).
+/// Returns this process's command line and id, for example "`ferret run a.toml --out x` (process 17)".
 fn this_call() -> String {
     let arguments = env::args_os().skip(1).map(|argument| format!(" {}", quoted(&argument.to_string_lossy())));
     let command: String = format!("`ferret{}", arguments.collect::<String>());
@@ -97,8 +98,8 @@ mod tests {
         assert!(refused.contains(&format!("(process {}) is writing its results there", process::id())), "{refused}");
         drop(first);
         assert_eq!(fs::read_dir(folder.path()).expect("it is there").count(), 0, "nothing is left");
-        // What a killed call has left.
+        // Simulate the stale lock file of a killed process.
         fs::write(folder.path().join(LOCK_FILE), "`ferret run` (process 1)").expect("it can be written");
-        assert!(OutLock::take(folder.path()).expect("nobody holds it").is_some());
+        assert!(OutLock::take(folder.path()).expect("the lock is free").is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! From paths on the command line to scenario files.
+//! Finds and loads the scenario files named on the command line.
 
 use std::{
     collections::BTreeSet,
@@ -13,18 +13,18 @@ use crate::{
     search::{filter::Filter, regressions},
 };
 
-/// What the paths of a command line led to.
+/// The scenarios loaded from the command line's paths, and any errors found.
 #[derive(Default)]
 pub(crate) struct Selection {
-    /// Valid scenarios, in order: as the paths were given, folders sorted by name.
+    /// The valid scenarios, in command-line order. The files within a folder are sorted by name.
     pub(crate) scenarios: Vec<Scenario>,
-    /// Per scenario, the seeds that once failed.
+    /// The saved regression seeds of each scenario.
     pub(crate) stored: Vec<Vec<u64>>,
-    /// Per invalid file, what is wrong with it.
+    /// The invalid files, each with its errors.
     pub(crate) invalid: Vec<(PathBuf, Vec<Problem>)>,
-    /// Folders without a scenario, in which somebody expected one.
+    /// Folders named on the command line that contain no scenario.
     pub(crate) empty: Vec<PathBuf>,
-    /// Files of stored seeds whose scenario is not there: they would never run again.
+    /// Regression seed files whose scenario is missing, so that their seeds would never run.
     pub(crate) stray: Vec<PathBuf>,
     /// Files that could not be read.
     pub(crate) unreadable: Vec<(PathBuf, io::Error)>,
@@ -40,7 +40,7 @@ impl Selection {
         Self::read_with(paths, Scenario::parse_for_any_clients)
     }
 
-    /// Those on which an application runs, in the place of their clients.
+    /// Loads scenarios for a run in which a user's application replaces the built-in clients.
     pub(crate) fn read_for_application(paths: &[PathBuf]) -> Self {
         Self::read_with(paths, Scenario::parse_for_application)
     }
@@ -66,9 +66,10 @@ impl Selection {
             }
         }
         for file in files {
-            // It stands in reports, in replay lines, in other programs' terminals.
+            // Reject control characters, because the path is printed in reports, in replay commands and by other
+            // programs.
             if file.to_string_lossy().contains(char::is_control) {
-                let why = "its name has control characters, which are orders on terminals; rename it";
+                let why = "its name has control characters, which terminals would interpret; rename it";
                 selection.unreadable.push((file, io::Error::new(io::ErrorKind::InvalidInput, why)));
                 continue;
             }
@@ -97,18 +98,18 @@ impl Selection {
         self.stored.push(seeds);
     }
 
-    /// The scenarios, each with its stored seeds.
+    /// Returns each scenario with its saved regression seeds.
     pub(crate) fn picked(&self) -> impl Iterator<Item = (&Scenario, &[u64])> {
         self.scenarios.iter().zip(self.stored.iter().map(Vec::as_slice))
     }
 
-    /// Leaves only what the filter picks.
+    /// Retains only the scenarios that match `filter`.
     pub(crate) fn keep(&mut self, filter: &Filter) {
         let both = std::mem::take(&mut self.scenarios).into_iter().zip(std::mem::take(&mut self.stored));
         (self.scenarios, self.stored) = both.filter(|(scenario, _)| filter.picks(scenario)).unzip();
     }
 
-    /// Whether nothing was found at all, valid or not.
+    /// Returns whether no scenario file was found, valid or invalid.
     pub(crate) fn is_empty(&self) -> bool {
         self.scenarios.is_empty() && self.invalid.is_empty() && self.unreadable.is_empty()
     }
@@ -118,25 +119,26 @@ impl Selection {
     }
 }
 
-/// Says what a filter that picks nothing could have picked.
+/// Returns the error message for a filter that matches no scenario. The message lists the available tags.
 pub(crate) fn nothing_picked(filter: &str, paths: &[PathBuf]) -> String {
     let all = Selection::read(paths);
     let tags: BTreeSet<&str> = all.scenarios.iter().flat_map(|scenario| &scenario.tags).map(String::as_str).collect();
     let tags: Vec<&str> = tags.into_iter().collect();
     let count = all.scenarios.len();
     let tags = if tags.is_empty() { "(none)".to_owned() } else { tags.join(", ") };
-    format!("the filter `{filter}` picks none of {count} scenarios; their tags: {tags}")
+    format!("the filter `{filter}` matches none of {count} scenarios; their tags: {tags}")
 }
 
-/// Of what is not there, but in the program: says so.
+/// Replaces a not-found error with a hint if `path` has a built-in equivalent.
 fn hinted(error: io::Error, path: &Path) -> io::Error {
     match builtin::like(path).filter(|_| error.kind() == io::ErrorKind::NotFound) {
-        Some(own) => io::Error::new(error.kind(), format!("there is none here; the program's own are {own}")),
+        Some(own) => io::Error::new(error.kind(), format!("not found; for the built-in scenarios, use {own}")),
         None => error,
     }
 }
 
-/// The same for all ways to write a path: `a.toml`, `./a.toml`. A link keeps its own name, and so its own stored seeds.
+/// Normalises a path for deduplication, so that `a.toml` equals `./a.toml`. A symlinked file keeps its name, and
+/// therefore its separate regression seeds.
 fn place_of(file: &Path) -> PathBuf {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     match (fs::canonicalize(folder), file.file_name()) {
@@ -149,8 +151,8 @@ fn is_seeds(file: &Path) -> bool {
     file.extension().is_some_and(|extension| extension == "seeds")
 }
 
-/// Adds `path`, or every `.toml` file below it but policies of gates (`gate.toml`, `NAME.gate.toml`), and every file of
-/// stored seeds, sorted.
+/// Adds `path` to `files`. For a folder, recursively adds its `.toml` and `.seeds` files in sorted order, except gate
+/// policies (`gate.toml`, `NAME.gate.toml`).
 fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     if !fs::metadata(path)?.is_dir() {
         files.push(path.to_owned());
@@ -159,7 +161,7 @@ fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     let mut entries: Vec<PathBuf> =
         fs::read_dir(path)?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<_>>()?;
     entries.sort();
-    // What runs have left there is none of what somebody wants to run.
+    // Skip Ferret's output folder, which contains generated scenarios.
     for entry in entries.into_iter().filter(|entry| !entry.ends_with("target/ferret")) {
         let is_toml = entry.extension().is_some_and(|extension| extension == "toml");
         if entry.is_dir() || is_seeds(&entry) || (is_toml && !gate::is_policy(&entry)) {
@@ -175,11 +177,11 @@ mod tests {
 
     #[test]
     fn what_earlier_runs_left_is_not_run() {
-        let folder = tempfile::tempdir().expect("there is room");
+        let folder = tempfile::tempdir().expect("the temporary folder is writable");
         let left = folder.path().join("target/ferret/1");
-        fs::create_dir_all(&left).expect("there is room");
+        fs::create_dir_all(&left).expect("the temporary folder is writable");
         for file in [folder.path().join("orders.toml"), folder.path().join("gate.toml"), left.join("drawn.toml")] {
-            fs::write(file, "").expect("there is room");
+            fs::write(file, "").expect("the temporary folder is writable");
         }
         let found = |path: &Path| {
             let mut files = Vec::new();

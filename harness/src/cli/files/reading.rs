@@ -1,8 +1,8 @@
-//! Files that a call reads as a whole: plain ones only.
+//! Reads input files, accepting only regular files.
 //!
-//! To open a named pipe waits for whoever writes into it, perhaps for ever, and nothing ends that but a kill; a device
-//! may have no end. Scenarios, policies, baselines and what runs left are neither. `ferret judge` reads a history from
-//! standard input, or whatever path it is given.
+//! Opening a named pipe blocks until a writer appears, and only killing the process interrupts that. A device may never
+//! reach end of file. Scenarios, policies, baselines and result files must therefore be regular files. `ferret judge`
+//! is the exception: it reads from standard input or any path.
 
 use std::{
     fs::{self, File},
@@ -16,7 +16,7 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     plain(path).and_then(|()| fs::read(path))
 }
 
-/// The text of a file that somebody else wrote, in whichever encoding an editor saved it.
+/// Reads a user-written text file, detecting its encoding.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     let refused = |error: NotText| {
         let told = format!("{error}; {}", error.help(Some(path)));
@@ -25,7 +25,7 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     decode(read(path)?).map_err(refused)
 }
 
-/// The text of a file that Ferret wrote or is to change: byte for byte.
+/// Reads a UTF-8 file without any conversion. Used for files that Ferret wrote or will modify.
 pub(crate) fn read_own(path: &Path) -> io::Result<String> {
     plain(path).and_then(|()| fs::read_to_string(path))
 }
@@ -34,7 +34,7 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
     plain(path).and_then(|()| File::open(path))
 }
 
-/// Sees that what `path` leads to is a file.
+/// Returns an error unless `path` resolves to a regular file.
 fn plain(path: &Path) -> io::Result<()> {
     let what = fs::metadata(path)?.file_type();
     if what.is_file() {

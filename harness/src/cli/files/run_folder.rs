@@ -1,4 +1,4 @@
-//! Reads what a run left on disk.
+//! Loads stored runs from their result folders.
 
 use std::{
     fs,
@@ -22,32 +22,31 @@ use crate::{
     history::{Event, History, Publishing, QueueId, QueueRules},
 };
 
-/// The folder of one run, and what is in it.
+/// The path and record of a stored run.
 #[derive(Debug)]
 pub(crate) struct RunFolder {
     pub(crate) path: PathBuf,
     pub(crate) record: RunRecord,
 }
 
-/// Why a path leads to no run.
+/// An error from finding or loading a stored run.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NoRun {
-    #[error("{} has no run.json, nor has any folder below it: name a folder that `ferret run` left", .0.shown())]
+    #[error("{} has no run.json, nor has any folder below it: name a folder that `ferret run` wrote", .0.shown())]
     NothingThere(PathBuf),
-    #[error("{} has a report and no run: {} says all that there is to say", path.shown(), path.join(PAGE_FILE).shown())]
+    #[error("{} has a report and no run: open {} instead", path.shown(), path.join(PAGE_FILE).shown())]
     ReportOnly { path: PathBuf },
     #[error("{}: {error}", path.shown())]
     Unreadable { path: PathBuf, error: io::Error },
-    #[error("{} is no record of a run{}: name a folder that `ferret run` left, or the run.json in it", path.shown(), why)]
+    #[error("{} is not a run record{}: name a folder that `ferret run` wrote, or the run.json in it", path.shown(), why)]
     NoRecord { path: PathBuf, why: String },
     #[error("{} was written by another version of Ferret: {error}", path.shown())]
     Unknown { path: PathBuf, error: serde_json::Error },
     #[error(
-        "{} has no {HISTORY_FILE}: a call with --keep failed, as every gate is, leaves none of a run that passes. Make it \
-         anew: {replay} --keep all", path.shown()
+        "{} has no {HISTORY_FILE}: with --keep failed (the default for gates), passing runs keep no history. Run it again: {replay} --keep all", path.shown()
     )]
     NoHistory { path: PathBuf, replay: String },
-    #[error("{} is not what this run left: {why}; make it anew: {replay} --keep all", path.shown())]
+    #[error("{} does not match this run: {why}; run it again: {replay} --keep all", path.shown())]
     OtherHistory { path: PathBuf, why: String, replay: String },
     #[error("{} holds {} runs; name one of them, such as {}", path.shown(), runs.len(), runs[0].shown())]
     Many { path: PathBuf, runs: Vec<PathBuf> },
@@ -55,10 +54,10 @@ pub(crate) enum NoRun {
     NoneFailed { path: PathBuf, runs: Vec<PathBuf> },
 }
 
-/// The most runs that are listed for somebody to choose from.
+/// The maximum number of runs listed in an error message.
 const LISTED_MAX: usize = 10;
 
-/// The runs below one another, to be copied from there.
+/// Formats run paths one per line, so that the user can copy them.
 fn listed(runs: &[PathBuf]) -> String {
     let mut lines: String = runs.iter().take(LISTED_MAX).map(|run| format!("\n  {}", run.shown())).collect();
     if let Some(more) = runs.len().checked_sub(LISTED_MAX).filter(|more| *more > 0) {
@@ -68,18 +67,18 @@ fn listed(runs: &[PathBuf]) -> String {
 }
 
 impl RunFolder {
-    /// Every run at or below `path`, by name; of a `run.json`, the run that it belongs to.
+    /// Loads every run at or below `path`, sorted by name. `path` may also be a `run.json` file.
     pub(crate) fn all(path: &Path) -> Result<Vec<Self>, NoRun> {
         below(path)?.into_iter().map(Self::read).collect()
     }
 
-    /// The one run at or below `path`, or the worst of those that did not pass; of equals, the first.
+    /// Loads the only run at or below `path`. If there are several, loads the first failing run with the worst verdict.
     pub(crate) fn failed(path: &Path) -> Result<Self, NoRun> {
         let mut folders = below(path)?;
         if folders.len() == 1 {
             return Self::read(folders.swap_remove(0));
         }
-        // A sweep's records, with all their pictures, may be more than there is memory for.
+        // Read only the verdicts: the full records of a sweep, with their chart data, may not fit in memory.
         let verdicts = folders.iter().map(|folder| Ok(record::<Ending>(folder)?.verdict));
         let verdicts: Vec<Verdict> = verdicts.collect::<Result<_, NoRun>>()?;
         match verdicts.iter().enumerate().max_by_key(|(index, verdict)| (**verdict, usize::MAX - index)) {
@@ -88,7 +87,7 @@ impl RunFolder {
         }
     }
 
-    /// The one run at or below `path`.
+    /// Loads the only run at or below `path`. Fails if there are several.
     pub(crate) fn only(path: &Path) -> Result<Self, NoRun> {
         let mut folders = below(path)?;
         if folders.len() > 1 {
@@ -101,12 +100,13 @@ impl RunFolder {
         Ok(Self { record: record(&path)?, path })
     }
 
-    /// The run's events.
+    /// Reads the run's complete event history.
     pub(crate) fn history(&self) -> Result<History, NoRun> {
         self.excerpt(None, None)
     }
 
-    /// The run's events; of more than `hold`, those that its witnesses and the life of `message` need.
+    /// Reads the run's history. If it has more than `hold` events, keeps only the events needed for its witnesses and
+    /// for the lifecycle of `message`.
     pub(crate) fn excerpt(&self, hold: Option<usize>, message: Option<&str>) -> Result<History, NoRun> {
         let path = self.path.join(HISTORY_FILE);
         if !path.exists() {
@@ -142,12 +142,13 @@ impl RunFolder {
     }
 }
 
-/// Why the history in a run's folder is not the record's: it is another's, or a failure has none.
+/// Returns an error message if the history in `folder` belongs to another run, or is missing for a run with a
+/// violation.
 pub(crate) fn wrong_history(folder: &Path, record: &RunRecord) -> Option<String> {
     let path = folder.join(HISTORY_FILE);
     if !path.exists() {
         let kept = record.verdict == Verdict::Violated;
-        return kept.then(|| format!("{} is not there: copy the folder as a whole", path.shown()));
+        return kept.then(|| format!("{} is missing: copy the entire folder", path.shown()));
     }
     let head = || -> io::Result<Head> {
         let mut line = String::new();
@@ -155,10 +156,10 @@ pub(crate) fn wrong_history(folder: &Path, record: &RunRecord) -> Option<String>
         Ok(serde_json::from_str(&line)?)
     };
     let why = head().map_or_else(|error| Some(error.to_string()), |head| head.not_of(record))?;
-    Some(format!("{} is not what its run left: {why}", path.shown()))
+    Some(format!("{} does not match its run: {why}", path.shown()))
 }
 
-/// The first line of a history.
+/// The header line of a history file.
 #[derive(Deserialize)]
 struct Head {
     clients: Vec<String>,
@@ -182,7 +183,7 @@ struct Head {
     bodies: Vec<[u64; 2]>,
     #[serde(default)]
     stored_at_end: Vec<crate::history::Stored>,
-    /// Of the run, and how many events there are; earlier versions did not say.
+    /// The run's trace hash. Files from older versions lack this field and the event count.
     trace_hash: Option<String>,
     events: Option<usize>,
 }
@@ -190,7 +191,7 @@ struct Head {
 impl Head {
     fn not_of(&self, record: &RunRecord) -> Option<String> {
         let trace = self.trace_hash.as_ref().filter(|trace| **trace != record.trace_hash)?;
-        Some(format!("it is of trace {trace}, not {}", record.trace_hash))
+        Some(format!("its trace hash is {trace}, not {}", record.trace_hash))
     }
 
     fn into_history(self) -> History {
@@ -201,13 +202,13 @@ impl Head {
     }
 }
 
-/// How a run ended, without all else that its record says.
+/// The verdict of a run record, deserialised without the other fields.
 #[derive(Deserialize)]
 struct Ending {
     verdict: Verdict,
 }
 
-/// What is of interest in the record of the run in `folder`.
+/// Deserialises the `run.json` in `folder` as `T`, which may be a subset of the record.
 fn record<T: DeserializeOwned>(folder: &Path) -> Result<T, NoRun> {
     let file = folder.join(RUN_FILE);
     match reading::read(&file) {
@@ -216,7 +217,7 @@ fn record<T: DeserializeOwned>(folder: &Path) -> Result<T, NoRun> {
     }
 }
 
-/// Why `text` cannot be read as a record: another version has written it, or it never was one.
+/// Classifies a parse failure: `text` is either a record from another Ferret version, or not a run record.
 fn not_read(path: PathBuf, text: &[u8], error: serde_json::Error) -> NoRun {
     match serde_json::from_slice::<serde_json::Value>(text) {
         Err(error) => NoRun::NoRecord { path, why: format!(" (or it is damaged: {error})") },
@@ -225,7 +226,7 @@ fn not_read(path: PathBuf, text: &[u8], error: serde_json::Error) -> NoRun {
     }
 }
 
-/// The folders of the runs at or below `path`, by name; there is at least one.
+/// Returns the run folders at or below `path`, sorted by name. Fails if there are none.
 fn below(path: &Path) -> Result<Vec<PathBuf>, NoRun> {
     let path = path.parent().filter(|_| path.is_file() && path.ends_with(RUN_FILE)).unwrap_or(path);
     if path.is_file() {
@@ -241,7 +242,7 @@ fn below(path: &Path) -> Result<Vec<PathBuf>, NoRun> {
     }
 }
 
-/// Folders with a `run.json`, at most `depth` below `path`.
+/// Adds to `found` every folder with a `run.json`, up to `depth` levels below `path`.
 fn collect(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> io::Result<()> {
     if path.join(RUN_FILE).is_file() {
         found.push(path.to_owned());
@@ -260,7 +261,7 @@ fn collect(path: &Path, depth: u32, found: &mut Vec<PathBuf>) -> io::Result<()> 
     folders.iter().try_for_each(|folder| collect(folder, depth - 1, found))
 }
 
-/// `seed-9` before `seed-10`.
+/// Returns a sort key that orders trailing numbers numerically: `seed-9` before `seed-10`.
 fn natural(folder: &Path) -> (String, u64) {
     let name = folder.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let digits = name.len() - name.trim_end_matches(|c: char| c.is_ascii_digit()).len();

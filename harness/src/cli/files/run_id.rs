@@ -1,8 +1,8 @@
-//! A name for one call of `ferret run`: its time, and something to tell apart two calls in one second.
+//! Generates output folder names: a timestamp, and a suffix that distinguishes invocations in the same second.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// `20260419-142501-1f3c`, in universal time: local time would need the system's zone files.
+/// Returns a new id such as `20260419-142501-1f3c`. It uses UTC, because local time needs the system's time zone files.
 pub(crate) fn fresh() -> String {
     #[expect(clippy::disallowed_methods, reason = "names a folder; no simulation sees it")]
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -10,7 +10,7 @@ pub(crate) fn fresh() -> String {
     name(since_epoch.as_secs(), suffix)
 }
 
-/// The time in a name that [`fresh`] gave, in seconds since 1970.
+/// Parses the timestamp of an id from [`generate`], in seconds since the Unix epoch.
 pub(crate) fn time(name: &str) -> Option<u64> {
     let number = |from: usize, to: usize| -> Option<u64> {
         let digits = name.get(from..to)?;
@@ -23,7 +23,7 @@ pub(crate) fn time(name: &str) -> Option<u64> {
     if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=31).contains(&day) {
         return None;
     }
-    // Days from civil: years begin in March, so that a leap day is the last of its year.
+    // The days-from-civil algorithm. Years start in March, so that a leap day is the last day of its year.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (month * 153 + 2) / 5 + day - 1 - 719_468;
     Some(days * 86_400 + number(9, 11)? * 3600 + number(11, 13)? * 60 + number(13, 15)?)
@@ -35,7 +35,7 @@ fn name(seconds: u64, suffix: u32) -> String {
     format!("{year:04}{month:02}{day:02}-{hour:02}{minute:02}{second:02}-{:04x}", suffix & 0xffff)
 }
 
-/// The Gregorian date of a day since 1970-01-01.
+/// Converts days since 1970-01-01 to a Gregorian `(year, month, day)`.
 fn date(mut days: u64) -> (u64, u64, u64) {
     let leap = |year: u64| year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
     let mut year = 1970;

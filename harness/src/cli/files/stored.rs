@@ -1,4 +1,4 @@
-//! `--save-failures`: failing seeds go beside their scenarios.
+//! `--save-failures`: saves failing seeds in regression files next to their scenarios.
 
 use std::{
     collections::BTreeMap,
@@ -19,8 +19,8 @@ use crate::{
     search::regressions::{self, StoredSeed},
 };
 
-/// Adds the failing seeds of `records` to the files beside their scenarios, and says so on `err`. A run that tested too
-/// little, or was cut short, is no failure to keep.
+/// Adds the failing seeds of `records` to their scenarios' regression files, and reports them on `err`. Vacuous and
+/// incomplete runs are not saved.
 pub(crate) fn save(records: &[RunRecord], err: &mut dyn Write) -> io::Result<()> {
     let mut files: BTreeMap<PathBuf, Vec<StoredSeed>> = BTreeMap::new();
     for record in records {
@@ -29,7 +29,7 @@ pub(crate) fn save(records: &[RunRecord], err: &mut dyn Write) -> io::Result<()>
         }
     }
     for (path, fresh) in files {
-        // What is there is valid: it was read before anything ran.
+        // An existing file was already validated when the scenarios were loaded.
         let known = read_text(&path).ok();
         let mut seeds = known.and_then(|text| regressions::parse("", &text).ok()).unwrap_or_default();
         let known: Vec<u64> = seeds.iter().map(|one| one.seed).collect();

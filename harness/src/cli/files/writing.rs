@@ -1,4 +1,4 @@
-//! Files and folders that a call writes, and what it says of those that it cannot write: which, and why.
+//! Writes files and folders, with errors that name the operation and the path.
 
 use std::{
     error::Error,
@@ -10,7 +10,7 @@ use std::{
 
 use crate::cli::terminal::shown::Shown;
 
-/// What was tried, with which path, and what the system said.
+/// An I/O error with the operation and the path that caused it.
 #[derive(Debug)]
 struct Failed {
     what: &'static str,
@@ -30,13 +30,12 @@ impl Error for Failed {
     }
 }
 
-/// Adds what was tried, and where, to an error of the system's.
+/// Returns a closure that adds the operation and the path to an I/O error.
 pub(crate) fn at(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), Failed { what, path: path.to_owned(), error })
 }
 
-/// The next thing to do about an error of something that could not be written: the user's to fix, not ours. `None` for
-/// any other error.
+/// Returns advice for a write error that the user can fix, or `None` for any other error.
 pub(crate) fn remedy(error: &io::Error) -> Option<&'static str> {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Some("make room there, or name another place"),
@@ -46,12 +45,12 @@ pub(crate) fn remedy(error: &io::Error) -> Option<&'static str> {
     }
 }
 
-/// Writes the file as a whole or not at all: what was there before stays if there is no room for the new one.
+/// Writes a file completely or not at all. If the disk is full, an existing file keeps its old content.
 pub(crate) fn write_file(path: &Path, contents: impl AsRef<[u8]>) -> io::Result<()> {
     let contents = contents.as_ref();
     let written = match fs::symlink_metadata(path) {
         Ok(old) if old.is_file() => replace(path, contents, &old),
-        // A link leads to another place, and what is no file takes no other's place.
+        // Write through symlinks and special files, because a rename would replace them.
         Ok(_) => fs::write(path, contents),
         Err(_) => fs::write(path, contents).inspect_err(|_| drop(fs::remove_file(path))),
     };
@@ -62,7 +61,7 @@ fn replace(path: &Path, contents: &[u8], old: &fs::Metadata) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.new", std::process::id()));
     let new = path.with_file_name(name);
-    // Who may write the file, but nothing beside it, writes over it.
+    // If no temporary file can be created in the folder, overwrite the file in place.
     let Ok(mut file) = File::create_new(&new) else { return fs::write(path, contents) };
     let written = file.write_all(contents).and_then(|()| file.set_permissions(old.permissions()));
     written.and_then(|()| fs::rename(&new, path)).inspect_err(|_| drop(fs::remove_file(&new)))
@@ -72,16 +71,16 @@ pub(crate) fn create_file(path: &Path) -> io::Result<File> {
     File::create(path).map_err(at("write", path))
 }
 
-/// Makes the folder and those above it, unless they are there.
+/// Creates `folder` and any missing parents.
 pub(crate) fn make_folder(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder).map_err(at("make the folder", folder))
 }
 
-/// Makes the folder of a file that is written later, and sees that it can be: before anything that takes long.
+/// Creates the parent folder of `path` and checks that the file is writable. Call this before slow work, to fail early.
 pub(crate) fn prepare(path: &Path) -> io::Result<()> {
     make_folder(path.parent().unwrap_or(Path::new("")))?;
     let there = fs::metadata(path);
-    // Whoever reads a pipe takes the end of a trial for the end of all.
+    // Do not test-open a pipe: closing it would signal end of file to its reader.
     if there.as_ref().is_ok_and(|what| !what.is_file() && !what.is_dir()) {
         return Ok(());
     }
@@ -107,7 +106,7 @@ mod tests {
             assert_eq!(remedy(&error), Some("name another place"), "{error}");
             assert!(error.to_string().contains(&*folder.path().to_string_lossy()), "{error}");
         }
-        assert_eq!(remedy(&io::Error::from(ErrorKind::NotFound)), None, "nobody knows of which path");
+        assert_eq!(remedy(&io::Error::from(ErrorKind::NotFound)), None, "the error has no path");
         let full = at("write", &file)(io::Error::from(ErrorKind::StorageFull));
         assert_eq!(remedy(&full), Some("make room there, or name another place"), "{full}");
     }

@@ -1,5 +1,5 @@
-//! One run on a thread of its own, because the overrides of entropy and time that make it deterministic belong to a
-//! thread. If the harness itself breaks there, the run has a record that says so.
+//! Runs each simulation on a new thread, because the entropy and time overrides that make it deterministic are
+//! thread-local. A panic in the harness becomes a run record with an internal error.
 
 use std::{any::Any, thread, time::Duration};
 
@@ -17,10 +17,11 @@ use crate::{
     search::thread_cpu,
 };
 
-/// A simulation's futures are large, and so are its checkers' recursions.
+/// The stack size of a simulation thread. Its futures are large, and the checkers recurse deeply.
 const STACK_BYTES: usize = 32 * 1024 * 1024;
 
-/// One run on a fresh thread, with the processor time that it took (wall time where the system does not tell).
+/// Runs one simulation on a new thread. Returns the result and its CPU time, or its wall time if the OS does not report
+/// CPU time.
 pub(crate) fn simulate_apart<S: Simulate>(
     simulate: &S,
     scenario: &Scenario,
@@ -38,7 +39,7 @@ pub(crate) fn simulate_apart<S: Simulate>(
         let name = format!("{} {}", scenario.name, seed);
         let thread = thread::Builder::new().name(name).stack_size(STACK_BYTES).spawn_scoped(scope, run);
         thread
-            .map_err(|error| format!("no thread for the simulation: {error}"))?
+            .map_err(|error| format!("cannot start the simulation thread: {error}"))?
             .join()
             .map_err(|panic| panicked(&*panic))
     });
@@ -56,7 +57,7 @@ fn panicked(panic: &(dyn Any + Send)) -> String {
     format!("the simulation panicked: {}", message.unwrap_or("(no message)"))
 }
 
-/// The record of a run that the harness itself broke.
+/// Builds the record of a run that failed because of an error in the harness.
 fn internal(scenario: &Scenario, seed: u64, request: &RunOptions, reason: String) -> RunRecord {
     let scenario = Scenario { sabotage: request.sabotage.or(scenario.sabotage), ..scenario.clone() };
     RunRecord {

@@ -1,25 +1,25 @@
-//! What is due again and again, however busy the loop is that asks for it.
+//! A periodic timer that a loop polls, so that periodic work happens even when the loop is busy.
 
 use std::time::{Duration, Instant};
 
-/// Due once in every so much wall time.
+/// A polled timer that fires at a fixed wall-clock interval.
 pub(crate) struct Beat {
     every: Duration,
     next: Instant,
 }
 
 impl Beat {
-    /// For the first time after `every` from now on.
+    /// Creates a ticker that first fires one interval from now.
     pub(crate) fn every(every: Duration) -> Self {
         Self { every, next: now() + every }
     }
 
-    /// How long until it is due.
+    /// Returns the time until the next tick.
     pub(crate) fn left(&self) -> Duration {
         self.next.saturating_duration_since(now())
     }
 
-    /// Whether it is due; if so, the next time is counted from now on.
+    /// Returns whether a tick is due. If so, schedules the next tick one interval from now.
     pub(crate) fn due(&mut self) -> bool {
         let (now, due) = (now(), self.left().is_zero());
         if due {
@@ -29,7 +29,7 @@ impl Beat {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "progress is in the user's time; no simulation sees it")]
+#[expect(clippy::disallowed_methods, reason = "progress uses wall time; no simulation sees it")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }

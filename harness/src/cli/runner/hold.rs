@@ -1,4 +1,4 @@
-//! `--hold`: how many events of a run stay in memory before what is settled is forgotten.
+//! `--hold`: limits how many events of a run stay in memory before the events of settled messages are evicted.
 
 use std::sync::atomic::AtomicBool;
 
@@ -11,13 +11,13 @@ use crate::{
     scenario::Scenario,
 };
 
-/// With fewer, the checkers would judge the same events again and again.
+/// The minimum value of `--hold`. With a lower limit, the checkers would process the same events repeatedly.
 const LEAST: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct HoldArg {
-    /// Of a history with more events than these (1000 at least), forget what is settled; `all` holds the whole of it in
-    /// memory, at about 130 bytes an event
+    /// Evict settled messages from memory when the history exceeds this many events (at least 1000); `all` keeps
+    /// everything, at about 130 bytes per event
     #[arg(long, value_name = "EVENTS", default_value = "2000000", value_parser = parser)]
     hold: usize,
 }
@@ -31,12 +31,12 @@ fn parser(text: &str) -> Result<usize, String> {
 }
 
 impl HoldArg {
-    /// `None`: all of them.
+    /// Returns the event limit, or `None` for `all`.
     pub(crate) fn events(self) -> Option<usize> {
         Some(self.hold).filter(|events| *events < usize::MAX)
     }
 
-    /// The same simulation, with this limit in every run.
+    /// Wraps `simulate` so that every run uses this event limit.
     pub(crate) fn on<S>(self, simulate: &S) -> Holding<'_, S> {
         Holding { simulate, hold: self.events() }
     }

@@ -1,5 +1,5 @@
-//! Ctrl-C, and what a CI system or a closed terminal sends in its place: the first asks every run to stop and to tell
-//! what it knows, the second ends the process at once.
+//! Handles SIGINT (Ctrl-C), SIGTERM and SIGHUP. The first signal makes all runs stop and report partial results. The
+//! second exits the process immediately.
 
 use std::{
     io,
@@ -14,17 +14,17 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::cli::exit;
 
-/// Whether the user wants to stop.
+/// A shared flag that is set when the user requests a stop.
 #[derive(Clone, Debug, Default)]
 pub struct Interrupt {
     asked: Arc<AtomicBool>,
 }
 
 impl Interrupt {
-    /// Listens for SIGINT (Ctrl-C), SIGTERM and SIGHUP from now on, on a thread of its own.
+    /// Starts a background thread that listens for SIGINT (Ctrl-C), SIGTERM and SIGHUP.
     ///
     /// # Errors
-    /// When the operating system refuses the thread or the signal handler.
+    /// Fails if the thread or a signal handler cannot be created.
     pub fn listen() -> io::Result<Self> {
         let interrupt = Self::default();
         let asked = interrupt.asked.clone();
@@ -52,7 +52,7 @@ impl Interrupt {
         Ok(interrupt)
     }
 
-    /// Stops as Ctrl-C does.
+    /// Requests a stop, as Ctrl-C does.
     pub fn ask(&self) {
         self.asked.store(true, Ordering::SeqCst);
     }
@@ -61,7 +61,7 @@ impl Interrupt {
         self.asked.load(Ordering::SeqCst)
     }
 
-    /// The flag that running simulations watch.
+    /// Returns the stop flag that running simulations poll.
     pub fn flag(&self) -> &AtomicBool {
         &self.asked
     }

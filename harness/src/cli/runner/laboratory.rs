@@ -1,4 +1,4 @@
-//! Where the shrinker's proposals are run: many at a time, until one shows what is looked for or time is up.
+//! Runs the shrinker's candidate scenarios in parallel, until one reproduces the failure or the budget is spent.
 
 use std::{
     collections::BTreeSet,
@@ -21,10 +21,10 @@ use crate::{
     search::shrink::{Found, Goal, Sights, Size, Trials},
 };
 
-/// How often a laboratory looks at the clock and for Ctrl-C.
+/// The interval for checking the time budget and Ctrl-C.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Runs proposals on all cores.
+/// Runs the shrinker's candidate scenarios on worker threads.
 pub(crate) struct Laboratory<'a, 'b, S> {
     pub(crate) simulate: &'a S,
     pub(crate) interrupt: &'a Interrupt,
@@ -33,9 +33,9 @@ pub(crate) struct Laboratory<'a, 'b, S> {
     pub(crate) workers: usize,
     began: Instant,
     budget: Duration,
-    /// With a planted bug: what fails without it too fails for another reason, and is refused.
+    /// Whether to reject candidates that also fail without the planted bug, because their failure has another cause.
     guarded: bool,
-    /// Hashes of the texts that were run, so that none is run twice.
+    /// Hashes of the scenario texts already tried, so that no candidate runs twice.
     tried: BTreeSet<u64>,
     pub(crate) runs: u64,
     best: String,
@@ -68,7 +68,7 @@ impl<'a, 'b, S: Simulate> Laboratory<'a, 'b, S> {
         self.began.elapsed()
     }
 
-    /// Runs `scenario` with its one seed; `None` if it does not show the goal, or was stopped.
+    /// Runs `scenario` with its seed. Returns `None` if it does not reproduce the failure, or was interrupted.
     pub(crate) fn try_one(&mut self, scenario: &Scenario) -> Option<Found> {
         self.runs += 1;
         let found = examine(self.simulate, scenario, self.goal, self.interrupt);
@@ -89,13 +89,13 @@ impl<'a, 'b, S: Simulate> Laboratory<'a, 'b, S> {
                 self.budget.as_secs()
             );
             let line: String = line.chars().take(self.streams.err_style.width.saturating_sub(1)).collect();
-            // A terminal that does not take the progress line does not stop the search.
+            // A failure to write the progress line must not stop the search.
             let _ = write!(self.streams.err, "{CLEAR_LINE}{line}");
             let _ = self.streams.err.flush();
         }
     }
 
-    /// Takes the progress line away.
+    /// Clears the progress line.
     pub(crate) fn clear(&mut self) {
         if self.streams.progress {
             let _ = write!(self.streams.err, "{CLEAR_LINE}");
@@ -106,7 +106,7 @@ impl<'a, 'b, S: Simulate> Laboratory<'a, 'b, S> {
 
 impl<S: Simulate> Trials for Laboratory<'_, '_, S> {
     fn first(&mut self, proposals: Vec<Scenario>, than: &Size) -> Option<Found> {
-        // What is run is what the file will say.
+        // Round-trip each candidate through TOML, so that the run matches the reproducer file exactly.
         let fresh = proposals.into_iter().filter_map(|proposal| {
             let text = proposal.to_toml();
             self.tried.insert(xxh3_64(text.as_bytes())).then(|| Scenario::parse(&proposal.path, &text).ok())?
@@ -129,7 +129,7 @@ impl<S: Simulate> Trials for Laboratory<'_, '_, S> {
                         let result = examine(simulate, proposal, goal, stop).filter(|found| found.size() < than);
                         let result =
                             result.filter(|_| !(guarded && fails_without_its_bug(simulate, proposal, goal, stop)));
-                        // Nobody listens once the search is over.
+                        // A send error only means that the search has ended.
                         let _ = sender.send((index, result));
                     });
                     self.runs += 1;
@@ -144,7 +144,7 @@ impl<S: Simulate> Trials for Laboratory<'_, '_, S> {
                         running -= 1;
                         if let Some(smaller) = result.filter(|_| wanted(index, &found)) {
                             found = Some((index, smaller));
-                            // Later proposals are of no interest any more.
+                            // Cancel later candidates: the earliest successful candidate wins.
                             stops[index..].iter().for_each(Interrupt::ask);
                         }
                     }
@@ -167,7 +167,8 @@ impl<S: Simulate> Trials for Laboratory<'_, '_, S> {
     }
 }
 
-/// While it lives, a simulation that panics does so in silence: its record says why, and a search sees many.
+/// A guard that suppresses panic messages from simulation threads. A search causes many panics, and each run's record
+/// already has the message.
 pub(crate) struct Silence;
 
 impl Silence {
@@ -192,7 +193,7 @@ impl Drop for Silence {
     }
 }
 
-/// Whether the goal is there with nothing planted.
+/// Returns whether `scenario` still reproduces `goal` with its planted bug removed.
 fn fails_without_its_bug<S: Simulate>(simulate: &S, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> bool {
     scenario.sabotage.is_some() && {
         let healthy = Scenario { sabotage: None, ..scenario.clone() };
@@ -200,12 +201,12 @@ fn fails_without_its_bug<S: Simulate>(simulate: &S, scenario: &Scenario, goal: G
     }
 }
 
-/// One run; `None` if it does not show the goal.
+/// Runs `scenario` once. Returns `None` if it does not reproduce `goal`.
 fn examine<S: Simulate>(simulate: &S, scenario: &Scenario, goal: Goal, stop: &Interrupt) -> Option<Found> {
     let seed = scenario.run.seeds.from;
     let request = RunOptions::default();
     let (simulated, _) = simulate_apart(simulate, scenario, seed, &request, stop, &Progress::default());
-    // What was cut short may lack what comes after, and its trace is not that of the whole run.
+    // Discard an interrupted run: its history and trace are incomplete.
     if stop.asked() || !goal.is_shown_by(&simulated.record) {
         return None;
     }

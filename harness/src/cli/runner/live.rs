@@ -1,4 +1,4 @@
-//! What is shown while runs are under way.
+//! Prints results and progress while a sweep is running.
 
 use std::{
     cell::RefCell,
@@ -29,14 +29,14 @@ use crate::{
     scenario::Sometimes,
 };
 
-/// A sweep of more runs has no line for each that passes.
+/// In a sweep with more runs than this, passing runs are not printed individually.
 const LINES_MAX: usize = 50;
-/// Where there is no terminal to write a line over and over on, a long silence is broken this often: some CI systems
-/// end a job that says nothing.
+/// The interval between progress lines when standard error is not a terminal. Some CI systems kill a job that prints
+/// nothing.
 pub(crate) const HEARTBEAT: Duration = Duration::from_secs(60);
 
-/// Runs the jobs and prints one line per run, then each scenario's figures and invariants; progress on the other
-/// stream. Of an `open` sweep, nobody knows how many it will be.
+/// Runs the jobs, and prints one line per run followed by each scenario's metrics and invariants. Progress goes to
+/// standard error. `open` means that the total number of runs is unknown.
 pub(crate) fn for_people<S: Simulate>(
     pool: &Pool<'_, S>,
     jobs: &[Job<'_>],
@@ -47,12 +47,12 @@ pub(crate) fn for_people<S: Simulate>(
     let (out_style, width) = (*out_style, err_style.width);
     let name_width = jobs.iter().map(|job| job.scenario.name.len()).max().unwrap_or(0);
     let quiet = jobs.len() > LINES_MAX;
-    // Where the seeds of several scenarios take turns, it must be said whose invariants follow.
+    // If the runs of several scenarios are interleaved, each summary must name its scenario.
     let mixed = jobs.windows(2).any(|pair| pair[0].group != pair[1].group && !pair[0].last);
     let block = |records: &[RunRecord], group: usize| {
         scenario_block(jobs, records, group, mixed || quiet, (pool.verbose, out_style))
     };
-    // Both closures write.
+    // A `RefCell`, because both closures below write to the display.
     let screen = RefCell::new(Screen {
         err: &mut **err,
         shown: false,
@@ -90,7 +90,7 @@ pub(crate) fn for_people<S: Simulate>(
         },
     )?;
     screen.borrow_mut().clear()?;
-    // The sweep may have ended between two seeds of a scenario.
+    // Also summarise scenarios that were only partly run when the sweep stopped.
     let begun: BTreeSet<usize> = jobs.iter().take(records.len()).map(|job| job.group).collect();
     let whole: BTreeSet<usize> = jobs.iter().take(records.len()).filter(|job| job.last).map(|job| job.group).collect();
     for group in begun.difference(&whole) {
@@ -99,7 +99,7 @@ pub(crate) fn for_people<S: Simulate>(
     Ok(records)
 }
 
-/// The figures and invariants of a scenario, over all its seeds so far.
+/// Formats a scenario's metrics and invariants over all its finished seeds.
 fn scenario_block(
     jobs: &[Job<'_>],
     records: &[RunRecord],
@@ -148,7 +148,7 @@ impl Screen<'_> {
             let _ = write!(line, " | {} seed {}: {phase}, {virtual_time:.1} s", job.scenario.name, job.seed);
         }
         let line: String = line.chars().take(self.width.saturating_sub(1)).collect();
-        // A terminal that does not take the progress line does not stop the runs.
+        // A failure to write the progress line must not stop the runs.
         let _ = write!(self.err, "{CLEAR_LINE}{line}");
         let _ = self.err.flush();
         self.shown = true;
@@ -161,16 +161,16 @@ impl Screen<'_> {
     }
 }
 
-/// What is known so far.
+/// The running totals shown in the progress line.
 struct Tally {
-    /// How many runs there will be, if anybody knows.
+    /// The total number of runs, or `None` for an open seed range.
     planned: Option<usize>,
     began: Instant,
     failed: usize,
     virtual_seconds: f64,
-    /// What has happened at least once, of all that may.
+    /// The `sometimes` conditions that have occurred in at least one run.
     reached: BTreeSet<String>,
-    /// What some scenario requires.
+    /// The `sometimes` conditions that at least one scenario requires.
     required: BTreeSet<String>,
 }
 
@@ -193,7 +193,7 @@ impl Tally {
         }
     }
 
-    /// `37/600 | 1.9 runs/s | 41.2x | sometimes 7/9, missing nacked | 1 failed`.
+    /// Formats the progress line: `37/600 | 1.9 runs/s | 41.2x | sometimes 7/9, missing nacked | 1 failed`.
     fn line(&self, done: usize, wall: Duration) -> String {
         let of = self.planned.map_or(" runs".to_owned(), |planned| format!("/{planned}"));
         let seconds = wall.as_secs_f64().max(0.001);

@@ -1,4 +1,4 @@
-//! Scenarios times seeds: planned, simulated in parallel, judged, and told of as they end.
+//! Plans the runs of a sweep, simulates them in parallel, checks them, and reports the results as they finish.
 
 pub(crate) mod apart;
 pub(crate) mod beat;

@@ -1,4 +1,4 @@
-//! Whether a bug that the command line planted was noticed: a call in which nothing tells of it has tested nothing.
+//! Checks that a bug planted with `--sabotage` was detected. A sweep that misses the bug is vacuous.
 
 use ferret_reports::{RunRecord, Verdict};
 use warren::platform::Sabotage;
@@ -8,23 +8,23 @@ use crate::{
     scenario::findings::is_finding,
 };
 
-/// `--sabotage matching`: each scenario's own bug.
+/// The `--sabotage` value that plants the bug named by each scenario.
 pub(crate) const MATCHING: &str = "matching";
 
-/// Which runs must tell of a planted bug.
+/// Which runs must detect a planted bug.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum MustTell {
-    /// Whoever planted it, if anybody, judges that.
+    /// No run has to: either no bug is planted, or the caller checks detection itself.
     #[default]
     Nobody,
-    /// One of all runs: a bug that was named may need a seed that gives it a chance.
+    /// At least one run must detect the bug, because only some seeds may trigger it.
     One(Sabotage),
-    /// Every run: each scenario names a bug that it shows.
+    /// Every run must detect the bug that its scenario names.
     Each,
 }
 
 impl MustTell {
-    /// What the options that a sweep was made with ask for.
+    /// Derives the expectation from the command-line options recorded in a sweep.
     pub(crate) fn of_request(request: &str) -> Self {
         match request.split_once("--sabotage ").and_then(|(_, rest)| rest.split(' ').next()) {
             Some(MATCHING) => Self::Each,
@@ -33,7 +33,7 @@ impl MustTell {
         }
     }
 
-    /// Turns a run vacuous that should have told of its bug by itself and did not.
+    /// Marks a run as vacuous if every run must detect its planted bug and this run did not.
     pub(crate) fn judge_run(self, record: &mut RunRecord) {
         if self == Self::Each && !tells(record) && record.verdict != Verdict::Incomplete {
             let bug = record.sabotage.as_deref().unwrap_or("that the scenario names");
@@ -42,8 +42,8 @@ impl MustTell {
         }
     }
 
-    /// Turns the last of all runs vacuous if none of them tells of the bug that one should tell of. Returns whether it
-    /// did.
+    /// Marks the last run as vacuous if at least one run had to detect the bug and none did. Returns whether the record
+    /// changed.
     pub(crate) fn judge_all(self, records: &mut [RunRecord]) -> bool {
         let Self::One(bug) = self else { return false };
         let cut_short = |record: &RunRecord| record.verdict == Verdict::Incomplete;
@@ -52,14 +52,15 @@ impl MustTell {
         }
         let runs = if records.len() == 1 { "1 run".to_owned() } else { format!("{} runs", records.len()) };
         let Some(last) = records.last_mut() else { return false };
-        let advice = "try other seeds, or a scenario that gives it a chance (`ferret hunt`)";
+        let advice = "try other seeds, or a scenario that triggers it (`ferret hunt`)";
         last.reasons
             .push(format!("the planted bug {} was not detected: nothing is violated in {runs}; {advice}", bug.name()));
         last.verdict = last.verdict.max(Verdict::Vacuous);
         true
     }
 
-    /// The same, with the files of the last run, which is in the folder `last`.
+    /// Calls [`Self::judge_all`], and rewrites the last run's files if its record changed. `last` is the folder name of
+    /// that run's scenario.
     pub(crate) fn judge_whole(self, records: &mut [RunRecord], last: &str, artifacts: &Artifacts) {
         if self.judge_all(records)
             && let Some(record) = records.last()
@@ -68,8 +69,8 @@ impl MustTell {
         }
     }
 
-    /// The verdict of all runs, of which `worst` is the worst. With a bug in every run, a violation is what should be:
-    /// one that tells of nothing is worse.
+    /// Returns the sweep's verdict, given the `worst` verdict of its runs. If every run must detect a bug, violations
+    /// are expected, and a single miss makes the sweep vacuous.
     pub(crate) fn verdict(self, worst: Verdict, records: &[RunRecord]) -> Verdict {
         let missed = || records.iter().any(|record| !tells(record));
         match worst {
@@ -79,7 +80,8 @@ impl MustTell {
     }
 }
 
-/// Whether a run with a planted bug shows something of it. What asserts or wavers has noticed it, too.
+/// Returns whether a run detected its planted bug, through an invariant violation, a failed assertion or
+/// nondeterminism.
 pub(crate) fn tells(record: &RunRecord) -> bool {
     record.violated().any(|result| !is_finding(&result.name))
         || matches!(record.verdict, Verdict::Internal | Verdict::NotDeterministic)

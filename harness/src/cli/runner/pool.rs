@@ -1,7 +1,7 @@
-//! Runs in parallel, results in order.
+//! Runs simulations in parallel and returns their results in job order.
 //!
-//! Every simulation gets a fresh thread, because the overrides of entropy and time that make it deterministic belong
-//! to a thread. How many run at once changes nothing in any of them.
+//! Each simulation gets a new thread, because the entropy and time overrides that make it deterministic are
+//! thread-local. The number of workers does not affect any result.
 
 use std::{
     collections::BTreeMap,
@@ -41,55 +41,56 @@ pub(crate) const TICK: Duration = Duration::from_millis(200);
 /// One scenario with one seed.
 pub(crate) struct Job<'a> {
     pub(crate) scenario: &'a Scenario,
-    /// The jobs of one scenario have one number.
+    /// The index of the scenario, shared by all its jobs.
     pub(crate) group: usize,
-    /// No later job is of the same scenario.
+    /// Whether this is the last job of its scenario.
     pub(crate) last: bool,
     pub(crate) seed: u64,
     /// The planted bug to switch on instead of the scenario's.
     pub(crate) sabotage: Option<Sabotage>,
-    /// Where its files go.
+    /// The folder for the run's result files.
     pub(crate) folder: PathBuf,
-    /// Run it twice and compare.
+    /// Whether to run the job twice to verify determinism.
     pub(crate) twice: bool,
 }
 
-/// How all jobs are run.
+/// A worker pool, with the settings shared by all its jobs.
 pub(crate) struct Pool<'a, S> {
     pub(crate) simulate: &'a S,
     pub(crate) request: RunOptions,
-    /// Judge what must happen at least once over the seeds of a scenario.
+    /// Whether to check the `sometimes` conditions over the seeds of each scenario.
     pub(crate) sometimes: bool,
-    /// Which of the runs must tell of a planted bug; only all jobs together show whether one does.
+    /// Which runs must detect the planted bug. "At least one" is checked after the last job.
     pub(crate) must_tell: MustTell,
-    /// The jobs are all that was asked for, not one part of several.
+    /// Whether the jobs are the complete sweep, not one partition of it.
     pub(crate) whole: bool,
-    /// Jobs at a time.
+    /// The number of jobs that run in parallel.
     pub(crate) workers: usize,
     pub(crate) interrupt: &'a Interrupt,
     pub(crate) limits: &'a Limits,
     pub(crate) keep: Keep,
-    /// List every invariant, also those that hold.
+    /// Whether to list every invariant, including invariants that hold.
     pub(crate) verbose: bool,
-    /// Where the files go.
+    /// The output folder.
     pub(crate) artifacts: &'a Artifacts,
-    /// Give back the records of passing runs without their pictures.
+    /// Whether to drop chart data from the returned records of passing runs, to save memory.
     pub(crate) slim: bool,
 }
 
-/// A job under way.
+/// A job in progress.
 pub(crate) struct Running {
     pub(crate) job: usize,
     pub(crate) progress: Arc<Progress>,
 }
 
 impl<S: Simulate> Pool<'_, S> {
-    /// Runs the jobs. `finished` hears of each, in their order, with those before it; `tick` now and then of what is
-    /// under way, with the number of jobs finished so far. After an interrupt, beyond the limits, or once a run's files
-    /// could not be written, no job is begun.
+    /// Runs the jobs and returns their records.
+    ///
+    /// Calls `finished` for each job, in job order, with all records so far. Calls `tick` periodically with the number
+    /// of finished jobs and the running jobs. No job starts after an interrupt, a reached limit or a write error.
     ///
     /// # Errors
-    /// The first failure of `finished`.
+    /// Returns the first error from `finished`.
     pub(crate) fn run(
         &self,
         jobs: &[Job<'_>],
@@ -115,7 +116,7 @@ impl<S: Simulate> Pool<'_, S> {
                     let (sender, job, index) = (sender.clone(), &jobs[next], next);
                     scope.spawn(move || {
                         let result = self.job(job, &progress);
-                        // The receiver is gone only if an earlier result could not be told.
+                        // The results are no longer read if reporting an earlier result failed.
                         let _ = sender.send((index, result));
                     });
                     next += 1;
@@ -145,7 +146,8 @@ impl<S: Simulate> Pool<'_, S> {
         })
     }
 
-    /// When the last seed of a scenario is done, or of all, judges what only all of them together can show.
+    /// Applies the checks that span several runs: `sometimes` conditions after a scenario's last seed, and planted-bug
+    /// detection after the last job.
     fn judge_seeds(&self, jobs: &[Job<'_>], records: &mut [RunRecord]) {
         let last = records.len() - 1;
         let mut changed = false;
@@ -166,7 +168,7 @@ impl<S: Simulate> Pool<'_, S> {
         let mut first = self.simulate(job, true, progress);
         if job.twice && !self.interrupt.asked() {
             let second = self.simulate(job, false, progress);
-            // A run that was cut short tells nothing about the other.
+            // An interrupted run cannot be compared with a complete run.
             if !self.interrupt.asked() {
                 twice::compare::<S>(&mut first, &second);
             }
@@ -189,18 +191,18 @@ impl<S: Simulate> Pool<'_, S> {
 }
 
 impl Job<'_> {
-    /// Whether its faults are drawn by a swarm.
+    /// Returns whether the swarm generates this job's faults.
     pub(crate) fn has_drawn(&self) -> bool {
         self.scenario.swarm.is_some()
     }
 
-    /// Where the scenario goes that a swarm has drawn.
+    /// Returns the path for the scenario that the swarm generated.
     pub(crate) fn drawn(&self) -> PathBuf {
         self.folder.join("drawn.toml")
     }
 }
 
-/// How many runs at a time: what the user asked for, or one per processor core.
+/// Returns the number of worker threads: the requested number, or one per CPU core.
 pub(crate) fn workers(asked: Option<NonZeroUsize>) -> usize {
     asked.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZeroUsize::get)
 }

@@ -1,4 +1,4 @@
-//! What the command line asks of the simulation, and nothing more: tests of the command line put a script here.
+//! The interface between the command line and the simulator. Command-line tests implement it with a scripted fake.
 
 use std::{sync::atomic::AtomicBool, time::Duration};
 
@@ -16,23 +16,23 @@ use crate::{
 #[derive(Debug)]
 pub struct Simulated<E> {
     pub record: RunRecord,
-    /// Empty unless asked for.
+    /// The trace events. Empty unless requested in the run options.
     pub trace: Vec<E>,
-    /// Empty unless asked for.
+    /// The captured packets. Empty unless requested in the run options.
     pub packets: Vec<Packet>,
-    /// The names of the machines that trace and packets speak of, by number.
+    /// The machine names, indexed by the machine numbers in the trace and the packets.
     pub machines: Vec<String>,
     pub history: History,
-    /// All events, if asked for and `history` lacks some.
+    /// The complete event log on disk. Present if it was requested and events were evicted from `history`.
     pub spool: Option<Spool>,
-    /// What brokers said; empty unless asked for.
+    /// The brokers' log lines. Empty unless requested in the run options.
     pub log: Vec<LogLine>,
-    /// The processor time of threads other than the calling one, if the system tells.
+    /// The CPU time used by threads other than the caller, if the OS reports it.
     pub cpu: Option<Duration>,
 }
 
 impl<E> Simulated<E> {
-    /// A run of which nothing was kept that must be asked for.
+    /// Creates a result with only a record and a history, without trace, packets or logs.
     pub fn of(record: RunRecord, history: History) -> Self {
         let (trace, packets, machines, log) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         Self { record, trace, packets, machines, history, spool: None, log, cpu: None }
@@ -44,8 +44,8 @@ pub trait Simulate: Sync {
     /// An event of the simulation.
     type Event: PartialEq + Send;
 
-    /// Runs `scenario` with `seed` on the calling thread, which is fresh. When `stop` turns true, ends soon, with the
-    /// verdict `incomplete` and what is known.
+    /// Runs `scenario` with `seed` on the calling thread, which must be new. If `stop` becomes true, returns promptly
+    /// with partial results and the verdict `incomplete`.
     fn simulate(
         &self,
         scenario: &Scenario,
@@ -55,10 +55,10 @@ pub trait Simulate: Sync {
         progress: &Progress,
     ) -> Simulated<Self::Event>;
 
-    /// What the engine alone takes for the machines and packets of a run whose trace was kept. `None` if it cannot be
-    /// told.
+    /// Measures the engine's own cost by replaying the packets of a traced run without brokers or clients. Returns
+    /// `None` if it cannot be measured.
     fn bare(&self, scenario: &Scenario, simulated: &Simulated<Self::Event>) -> Option<Bare>;
 
-    /// The event in words: when, where, what.
+    /// Formats an event with its time, machine and description.
     fn describe(event: &Self::Event, machines: &[String]) -> String;
 }

@@ -1,4 +1,4 @@
-//! The simulated world, as the command line asks for it.
+//! Implements [`Simulate`] with the real simulator.
 
 use std::sync::atomic::AtomicBool;
 
@@ -10,7 +10,7 @@ use crate::{
     sim::TraceEvent,
 };
 
-/// Runs whole Warren clusters. Most tests of the command line put a script in its place.
+/// Simulates complete Warren clusters. Most command-line tests use a scripted fake instead.
 pub struct Simulation;
 
 impl Simulate for Simulation {

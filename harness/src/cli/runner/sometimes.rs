@@ -1,11 +1,11 @@
-//! What must have happened at least once is judged over all seeds of a scenario, when the last of them is done.
+//! Checks `sometimes` conditions, which must occur in at least one seed of a scenario, after its last seed finishes.
 
 use ferret_reports::{PlannedRun, RunRecord, Verdict};
 
 use crate::cli::files::artifacts::{self, Artifacts};
 
-/// Judges each scenario over its runs, which are all there: `records` are those of `plan`, `folders` those of the
-/// scenarios. What changes is written to its run's files.
+/// Checks the `sometimes` conditions of every scenario in a finished sweep, and rewrites changed records on disk.
+/// `records` is parallel to `plan`, and `folders` is indexed by scenario.
 pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders: &[String], artifacts: &Artifacts) {
     for (scenario, folder) in folders.iter().enumerate() {
         let same = plan.iter().zip(records.iter_mut()).filter(|(run, _)| run.scenario as usize == scenario);
@@ -18,8 +18,8 @@ pub(crate) fn judge_all(plan: &[PlannedRun], records: &mut [RunRecord], folders:
     }
 }
 
-/// Turns the last of `seeds` vacuous if something that the scenario requires happened in none of them. Returns whether
-/// it did. Seeds that were cut short tell nothing.
+/// Marks the last run as vacuous if a required condition occurred in none of `seeds`, and returns whether it did so.
+/// Skips the check if any run ended prematurely.
 pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
     let count = seeds.len();
     let cut_short = |record: &&mut RunRecord| {
@@ -46,7 +46,7 @@ pub(crate) fn judge(seeds: &mut [&mut RunRecord]) -> bool {
     }
     let last = seeds.last_mut().expect("there is a last one, see above");
     last.verdict = last.verdict.max(Verdict::Vacuous);
-    // It may have been judged before, over the same seeds.
+    // Avoid duplicate reasons, because these seeds may have been checked before.
     let fresh: Vec<String> = missed.into_iter().filter(|reason| !last.reasons.contains(reason)).collect();
     last.reasons.extend(fresh);
     true

@@ -1,4 +1,5 @@
-//! Many runs as one: planned, shared out, limited, and written down. `ferret run` and `ferret gate` both do it.
+//! Plans, partitions, runs and records a sweep: a set of scenarios, each run with a set of seeds. Used by `ferret run`
+//! and `ferret gate`.
 
 use std::{collections::BTreeSet, io, path::Path};
 
@@ -38,69 +39,70 @@ use crate::{
     },
 };
 
-/// So many runs are a sweep, of which a sample is run twice.
+/// A sweep with at least this many runs repeats a sample of them to verify determinism.
 const SWEEP_RUNS: usize = 20;
-/// The first of so many runs of a sweep is run twice.
+/// One in this many runs is repeated to verify determinism, starting with the first.
 const SAMPLE_EVERY: usize = 50;
 
-/// A sweep of more runs keeps the pictures of those that passed only on disk.
+/// In a sweep with more runs than this, the chart data of passing runs is kept only on disk.
 const PICTURES_MAX: usize = 200;
 
-/// What to run, and how.
+/// The plan and settings of a sweep.
 pub(crate) struct Sweep<'a> {
     pub(crate) scenarios: &'a [Scenario],
-    /// All of it, whichever slice is run.
+    /// All planned runs, including the runs of other partitions.
     pub(crate) plan: Vec<PlannedRun>,
-    /// The plan is only as long as it is because it must end somewhere.
+    /// Whether the seed range has no end. The plan is then cut off at an arbitrary maximum.
     pub(crate) open: bool,
     pub(crate) slice: Option<Slice>,
-    /// Judge what must happen at least once over the seeds of a scenario.
+    /// Whether to check the `sometimes` conditions over the seeds of each scenario.
     pub(crate) sometimes: bool,
-    /// Per scenario, the planted bug to switch on instead of its own.
+    /// For each scenario, the planted bug that overrides the scenario's setting.
     pub(crate) sabotage: Vec<Option<Sabotage>>,
-    /// Which runs must tell of it.
+    /// Which runs must detect the planted bug.
     pub(crate) must_tell: MustTell,
-    /// A swarm draws the faults, in every scenario.
+    /// Whether every scenario's faults are generated from the seed (`--swarm`).
     pub(crate) swarm: bool,
     pub(crate) request: RunOptions,
-    /// Run everything twice and compare.
+    /// Whether to run every seed twice and compare the two runs.
     pub(crate) twice: bool,
     pub(crate) limits: Limits,
-    /// Runs at a time.
+    /// The number of parallel runs.
     pub(crate) workers: usize,
     pub(crate) keep: Keep,
-    /// List every invariant, also those that hold.
+    /// Whether to list every invariant, including invariants that hold.
     pub(crate) verbose: bool,
 }
 
-/// What came of a sweep.
+/// The results of a sweep.
 pub(crate) struct Swept {
-    /// In the order of the plan; those of passing runs may be slim.
+    /// The run records in plan order. Records of passing runs may lack their chart data.
     pub(crate) records: Vec<RunRecord>,
     pub(crate) record: SweepRecord,
-    /// How many runs there should be; those that were made, if the seeds have no end.
+    /// The number of planned runs. For an open seed range, the number of finished runs.
     pub(crate) planned: usize,
-    /// What was planned and not run; nothing if the seeds have no end.
+    /// The planned runs that did not start. Empty for an open seed range.
     pub(crate) unmade: Unmade,
     /// How many of the records were compared with a second run.
     pub(crate) twice: usize,
-    /// Paths of scenarios that were edited since runs of them were made; nothing for runs that are made now.
+    /// The paths of scenarios that were edited after their runs were recorded. Empty unless the runs were loaded from
+    /// disk.
     pub(crate) edited: Vec<String>,
 }
 
 impl Swept {
-    /// The worst verdict of all; what was planned and is not there makes the whole incomplete, unless the sweep was to
-    /// end at the failures that it found, or had no end to come to and made a run at least.
+    /// Returns the worst verdict of all runs. Missing runs make the sweep incomplete, unless it stopped at the failure
+    /// limit, or had an open seed range and finished at least one run within its budget.
     pub(crate) fn verdict(&self) -> Verdict {
         self.record.verdict
     }
 }
 
 impl Sweep<'_> {
-    /// Runs what is planned, tells about it as it goes, and leaves everything but the summaries on disk.
+    /// Runs the plan, prints results as they arrive, and writes all result files except the summaries.
     ///
     /// # Errors
-    /// The first failure to tell. What cannot be left on disk is noted by `artifacts`.
+    /// Returns the first error from printing. File errors are recorded in `artifacts` instead.
     pub(crate) fn run<S: Simulate>(
         &self,
         simulate: &S,
@@ -151,7 +153,7 @@ impl Sweep<'_> {
         let record = self.record(&records, &planned, &folders, stopped, build_id::program());
         artifacts.write_sweep(&record);
         let twice = jobs.iter().take(records.len()).filter(|job| job.twice).count();
-        // Seeds without an end are as many as there was time for.
+        // For an open seed range, only the finished runs count as planned.
         let planned = if self.open { &planned[..records.len()] } else { &planned[..] };
         let mut unmade = self.unmade(&planned[records.len()..], stopped);
         if let (Some(error), None) = (artifacts.unwritten(), stopped) {
@@ -160,8 +162,8 @@ impl Sweep<'_> {
         Ok(Swept { records, record, planned: planned.len(), unmade, twice, edited: Vec::new() })
     }
 
-    /// A sweep that has ended where it was to end, before its plan: judges what only all runs together can show, and
-    /// tells what came of it, since the runs have been told of.
+    /// Applies the checks that span several runs after an intended early stop: the failure limit, or the budget of an
+    /// open seed range. Prints any changed verdicts, because the runs have already been reported.
     fn judge_end(
         &self,
         records: &mut [RunRecord],
@@ -178,7 +180,7 @@ impl Sweep<'_> {
         }
         self.must_tell.judge_whole(records, &folders[planned[last].scenario as usize], artifacts);
         for (record, before) in records.iter().zip(before).filter(|(record, before)| record.reasons.len() > *before) {
-            // For programs, standard output has one object per run and nothing else.
+            // In JSON mode, standard output must contain only one object per run.
             let Streams { out, err, .. } = streams;
             let stream: &mut dyn io::Write = if format == MessageFormat::Json { *err } else { *out };
             for reason in &record.reasons[before..] {
@@ -194,13 +196,13 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// What is told of runs that were not made.
+    /// Lists the planned runs that did not start, with the reason, for the reports.
     pub(crate) fn unmade(&self, left: &[PlannedRun], stopped: Option<Stopped>) -> Unmade {
         let why = match stopped {
             Some(Stopped::Budget) => "the budget is spent",
-            Some(Stopped::Failures) => "as many runs had failed as were asked for",
+            Some(Stopped::Failures) => "the failure limit was reached",
             Some(Stopped::Interrupt) => "interrupted",
-            None => "nobody has made them",
+            None => "no results were found for them",
         };
         let run = |run: &PlannedRun| {
             let Scenario { name, path, .. } = &self.scenarios[run.scenario as usize];
@@ -209,7 +211,7 @@ impl Sweep<'_> {
         Unmade { why: why.to_owned(), runs: left.iter().map(run).collect() }
     }
 
-    /// What is written down of `records`, the first of the `planned` runs.
+    /// Builds the content of `sweep.json`. `records` corresponds to a prefix of `planned`.
     pub(crate) fn record(
         &self,
         records: &[RunRecord],
@@ -233,7 +235,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// What a reader of the summary should know.
+    /// Returns the notes printed after the summary: why the sweep stopped early, and which partition it ran.
     pub(crate) fn notes(&self, swept: &Swept) -> Vec<String> {
         let mut notes = Vec::new();
         let missing = swept.planned - swept.records.len();
@@ -243,16 +245,16 @@ impl Sweep<'_> {
             }
             Some(Stopped::Budget) if self.open => notes.push("the budget is spent".to_owned()),
             Some(Stopped::Budget) => notes.push(format!("the budget is spent: {missing} planned runs were not made")),
-            Some(Stopped::Failures) if self.open => notes.push("as many failures as asked for".to_owned()),
+            Some(Stopped::Failures) if self.open => notes.push("the failure limit was reached".to_owned()),
             Some(Stopped::Interrupt) if self.open => notes.push("interrupted".to_owned()),
             Some(Stopped::Failures) => {
-                notes.push(format!("as many failures as asked for: {missing} runs were not made"))
+                notes.push(format!("the failure limit was reached: {missing} runs were not made"))
             }
             Some(Stopped::Interrupt) | None => {}
         }
         if let Some(slice) = self.slice {
             let whole = self.plan.len();
-            notes.push(format!("{slice} of {whole} runs: `ferret merge` judges what all of them must show together"));
+            notes.push(format!("{slice} of {whole} runs: `ferret merge` applies the checks that need all runs"));
         }
         notes
     }
@@ -261,7 +263,8 @@ impl Sweep<'_> {
         let mut options = Vec::new();
         let bugs: BTreeSet<&str> = self.sabotage.iter().flatten().map(|bug| bug.name()).collect();
         match bugs.first() {
-            // Whatever the scenarios name: it is what was asked for, and what `merge` judges by.
+            // Record `matching` instead of the bug names, because `merge` derives the expected detection from this
+            // text.
             _ if self.must_tell == MustTell::Each => options.push(format!("--sabotage {MATCHING}")),
             Some(bug) => options.push(format!("--sabotage {bug}")),
             None => {}
@@ -287,7 +290,7 @@ pub(crate) fn swept_scenario(scenario: &Scenario) -> SweptScenario {
     }
 }
 
-/// `records` are those of the first of the `planned` runs.
+/// Builds the run entries of `sweep.json`. `records` corresponds to a prefix of `planned`.
 pub(crate) fn swept_runs(records: &[RunRecord], planned: &[PlannedRun], folders: &[String]) -> Vec<SweptRun> {
     let run = |(record, run): (&RunRecord, &PlannedRun)| SweptRun {
         scenario: run.scenario,
@@ -299,16 +302,16 @@ pub(crate) fn swept_runs(records: &[RunRecord], planned: &[PlannedRun], folders:
     records.iter().zip(planned).map(run).collect()
 }
 
-/// See [`Swept::verdict`].
+/// Computes the verdict of a sweep, as described at [`SweepResult::verdict`].
 pub(crate) fn verdict(records: &[RunRecord], planned: usize, stopped: Option<Stopped>, open: bool) -> Verdict {
-    // A budget may end what has no end, but not before it has begun.
+    // The budget is the normal end of an open seed range, provided that at least one run finished.
     let spent = open && stopped == Some(Stopped::Budget) && !records.is_empty();
     let meant = stopped == Some(Stopped::Failures) || spent;
     let unfinished = (records.len() < planned && !meant).then_some(Verdict::Incomplete);
     records.iter().map(|record| record.verdict).chain(unfinished).max().unwrap_or(Verdict::Pass)
 }
 
-/// `slice:2/8`.
+/// Parses a partition such as `slice:2/8`.
 pub(crate) fn slice(text: &str) -> Result<Slice, String> {
     let example = "write slice:2/8 for the second of eight parts";
     let numbers = text.strip_prefix("slice:").ok_or(example)?;
@@ -320,16 +323,14 @@ pub(crate) fn slice(text: &str) -> Result<Slice, String> {
     Ok(Slice { part, of })
 }
 
-/// The plan for these scenarios. A limited sweep takes the scenarios in turns, so that none is left out.
+/// Plans the runs. If the sweep is `limited` and may stop early, interleaves the scenarios so that each gets some runs.
 ///
 /// # Errors
-/// Why there is none.
+/// Fails if the plan exceeds the maximum number of runs.
 pub(crate) fn plan_of(seeds: &[Seeds], limited: bool) -> Result<Vec<PlannedRun>, String> {
     if let Some(runs) = plan::too_many(seeds) {
         let (runs, most) = (grouped(runs), grouped(plan::RUNS_MAX as u64));
-        return Err(format!(
-            "{runs} runs are asked for, and a call plans {most} at most: ask for fewer seeds at a time"
-        ));
+        return Err(format!("{runs} runs were requested, but the limit is {most}: use fewer seeds at a time"));
     }
     let order = if limited { Order::BySeed } else { Order::ByScenario };
     Ok(plan::plan(seeds, order))

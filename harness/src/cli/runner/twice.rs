@@ -1,4 +1,4 @@
-//! `--verify-determinism`: the same run twice, and the first event that differs.
+//! `--verify-determinism`: runs a seed twice and reports the first event that differs.
 
 use std::{fmt::Display, time::Duration};
 
@@ -20,8 +20,8 @@ use crate::{
 /// Events shown before the first difference.
 const CONTEXT: usize = 5;
 
-/// Runs a scenario as its planted bug can be caught: twice, if only a second run can tell. With the processor time that
-/// it took.
+/// Runs a scenario with a planted bug, and returns the record and the CPU time. Runs it twice if the bug shows only as
+/// nondeterminism.
 pub(crate) fn simulate_with_bug<S: Simulate>(
     simulate: &S,
     scenario: &Scenario,
@@ -36,7 +36,7 @@ pub(crate) fn simulate_with_bug<S: Simulate>(
     if twice && !interrupt.asked() {
         let (second, more) = run();
         cpu += more;
-        // A run that was cut short tells nothing about the other.
+        // An interrupted run cannot be compared with a complete run.
         if !interrupt.asked() {
             compare::<S>(&mut first, &second);
         }
@@ -44,7 +44,7 @@ pub(crate) fn simulate_with_bug<S: Simulate>(
     (first.record, cpu)
 }
 
-/// Compares two runs of one seed. If they differ, the first one's record says so, and where.
+/// Compares two runs of one seed. If they differ, marks `first` as not deterministic and records the first difference.
 pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Simulated<S::Event>) {
     let machines = &first.machines;
     let traces = difference(&first.trace, &second.trace, |event| S::describe(event, machines));
@@ -69,19 +69,20 @@ pub(crate) fn compare<S: Simulate>(first: &mut Simulated<S::Event>, second: &Sim
         },
     };
     first.record.verdict = Verdict::NotDeterministic.max(first.record.verdict);
-    // One run alone shows nothing of it.
+    // The replay command needs this flag, because a single run cannot show nondeterminism.
     first.record.replay += " --verify-determinism";
     first.record.reasons.insert(0, reason);
 }
 
-/// The first difference between two histories: there, an event tells in full what the trace has only the hash of.
+/// Describes the first difference between two histories. History events contain full details, where the trace has only
+/// a hash.
 fn recorded(first: &History, second: &History) -> Option<String> {
     difference(&first.events, &second.events, |Event { at, kind }| {
         format!("{}.{:09} s  {kind:?}", at.0 / 1_000_000_000, at.0 % 1_000_000_000)
     })
 }
 
-/// The first event that differs, with those before it. `None` if none does.
+/// Describes the first differing event and the events before it. Returns `None` if the sequences are equal.
 fn difference<E: PartialEq, D: Display>(first: &[E], second: &[E], describe: impl Fn(&E) -> D) -> Option<String> {
     let same = first.iter().zip(second).take_while(|(one, other)| one == other).count();
     if same == first.len() && same == second.len() {

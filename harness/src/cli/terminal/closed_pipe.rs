@@ -1,11 +1,11 @@
-//! Standard output whose reader has seen enough, as with `ferret run … | head -1`.
+//! Ignores a broken pipe on standard output, as in `ferret run … | head -1`.
 //!
-//! The runs go on, their files are written, and the exit code is theirs: a gate must not turn red, nor green, because
-//! of who reads along.
+//! The runs continue, write their files and determine the exit code. A gate's result must not depend on the process
+//! that reads its output.
 
 use std::io::{self, Write};
 
-/// Drops what is written once the other end is closed.
+/// A writer that discards all output after the reader has closed the pipe.
 pub struct UntilClosed<W> {
     inner: W,
     closed: bool,
@@ -44,7 +44,7 @@ impl<W: Write> Write for UntilClosed<W> {
 mod tests {
     use super::*;
 
-    /// A reader who closes after so many writes.
+    /// A fake pipe that closes after the given number of writes.
     struct Reader(u32);
 
     impl Write for Reader {

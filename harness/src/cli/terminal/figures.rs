@@ -1,5 +1,5 @@
-//! What the seeds of a scenario measured, in a line or two: how quick confirms were, how long a queue was down, and how
-//! near its thresholds the scenario came.
+//! Summarises a scenario's metrics over its seeds: confirm latency, queue downtime, and measured values against
+//! thresholds.
 
 use ferret_reports::{RunRecord, ThresholdResult};
 
@@ -9,7 +9,7 @@ use crate::{
     scenario::{Metric, Quantile},
 };
 
-/// Empty if nothing was measured.
+/// Formats the worst value of each metric over `records`. Returns an empty string if nothing was measured.
 pub(crate) fn figures(records: &[&RunRecord], style: Style) -> String {
     let several = if records.len() > 1 { "at worst, " } else { "" };
     let known = [
@@ -42,14 +42,15 @@ fn worst(metric: Metric, records: &[&RunRecord]) -> Option<Measured> {
     records.iter().filter_map(|record| measured(metric, record)).max_by_key(|measured| measured.amount)
 }
 
-/// `unavailable.max 1.2s (queue orders) (asked for: < 8s)`, if all seeds kept to it; who did not has said so.
+/// Formats a threshold that all seeds met, with its worst value and its limit. Returns `None` if a seed crossed it,
+/// because that run has already reported the failure.
 fn kept(threshold: &ThresholdResult, records: &[&RunRecord]) -> Option<String> {
     let of_seeds = records.iter().flat_map(|record| &record.thresholds).filter(|one| one.name == threshold.name);
     if !of_seeds.clone().all(|one| one.held) {
         return None;
     }
     let worst = Metric::from_name(&threshold.name).and_then(|metric| worst(metric, records)).map(|worst| worst.text);
-    // The slowest second of one run is in its record only as it is told there.
+    // Minimum throughput is recorded only as formatted text, so it can be shown only for a single run.
     let measured = worst.or_else(|| threshold.measured.clone().filter(|_| records.len() == 1));
     let measured = measured.map(|text| format!(" {text}")).unwrap_or_default();
     Some(format!("{}{measured} (asked for: {})", threshold.name, threshold.limit))
@@ -81,7 +82,7 @@ mod tests {
             held,
         };
         record.thresholds = vec![
-            threshold("confirm.max", "< 1s", "told elsewhere", true),
+            threshold("confirm.max", "< 1s", "unused", true),
             threshold("throughput.min", "> 5", "7/s", true),
             threshold("unavailable.max", "< 1ms", "crossed", false),
         ];

@@ -1,4 +1,4 @@
-//! Files that cannot be run: what is wrong with each, for people and for programs.
+//! Reports invalid and unreadable scenario files, as text and as JSON.
 
 use std::{io, path::PathBuf};
 
@@ -18,14 +18,14 @@ use crate::{
     search::regressions,
 };
 
-/// So many mistakes of one file are shown, and so many if the file is none of ours.
+/// The maximum number of errors shown per file. A lower limit applies to a file that does not look like a scenario.
 const SHOWN_MAX: usize = 20;
 
 const SHOWN_OF_A_STRANGER: usize = 3;
 
 pub(crate) const NOTHING_FOUND: &str = "no scenario found: there is no .toml file below the given folders";
 
-/// Writes what is wrong with the files that cannot be run.
+/// Prints the errors of all unusable files to standard error.
 pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -> io::Result<()> {
     for (path, error) in &selection.unreadable {
         writeln!(streams.err, "{}  {}: {error}", streams.err_style.bad("unreadable"), path.shown())?;
@@ -41,7 +41,7 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
     }
     for (path, problems) in &selection.invalid {
         if gate::is_policy(path) {
-            let what = format!("this is a gate's policy, no scenario: ferret gate {}", path.shown());
+            let what = format!("this is a gate's policy, not a scenario: ferret gate {}", path.shown());
             writeln!(streams.err, "{}  {}: {what}", streams.err_style.bad("invalid"), path.shown())?;
             continue;
         }
@@ -63,7 +63,7 @@ pub(crate) fn report_invalid(selection: &Selection, streams: &mut Streams<'_>) -
     Ok(())
 }
 
-/// The same, and for programs an object per file on standard output.
+/// Prints the errors like [`report_invalid`]. In JSON mode, also prints one object per file to standard output.
 pub(crate) fn tell_invalid(selection: &Selection, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<()> {
     report_invalid(selection, streams)?;
     match format {
@@ -77,14 +77,14 @@ fn invalid_messages(selection: &Selection) -> Vec<Value> {
         |path: &PathBuf, why: String| json!({ "scenario": path.shown(), "verdict": "unreadable", "explanation": why });
     let unreadable = selection.unreadable.iter().map(|(path, error)| unread(path, error.to_string()));
     let empty = selection.empty.iter().map(|path| unread(path, "there is no scenario in this folder".to_owned()));
-    let stray = selection.stray.iter().map(|path| unread(path, "the scenario of these seeds is not there".to_owned()));
+    let stray = selection.stray.iter().map(|path| unread(path, "the scenario of these seeds is missing".to_owned()));
     let invalid = selection.invalid.iter().map(|(path, problems)| {
         json!({ "scenario": path.shown(), "verdict": "invalid", "problems": problem_messages(problems) })
     });
     unreadable.chain(empty).chain(stray).chain(invalid).collect()
 }
 
-/// What is wrong with a file, for programs.
+/// Converts a file's errors to JSON objects.
 pub(crate) fn problem_messages(problems: &[Problem]) -> Vec<Value> {
     let told = |problem: &Problem| json!({ "line": problem.line(), "message": problem.message, "help": problem.help });
     problems.iter().map(told).collect()

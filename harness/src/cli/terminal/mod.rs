@@ -1,4 +1,4 @@
-//! What a person reads on a terminal, and a program on standard output.
+//! Output formatting: human-readable text for terminals, and JSON for programs.
 
 pub(crate) mod closed_pipe;
 pub(crate) mod figures;

@@ -1,4 +1,5 @@
-//! What a person reads: verdicts, witnesses, mistakes. Colour only where there is a terminal that wants it.
+//! Formats verdicts, witnesses and summaries as human-readable text. Colour is used only if the stream's style enables
+//! it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,8 +13,8 @@ use crate::{
     visible,
 };
 
-/// The one line of a run: verdict, scenario, seed, trace, time, messages. The next line says what is no violation and
-/// still worth knowing, such as clients that believed to hold a lock at the same time.
+/// Formats a run's result line: verdict, scenario, seed, trace hash, time and message count. A second line has any
+/// remarks that are not violations, such as overlapping lock holders.
 pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> String {
     let verdict = format!("{:<17}", verdict_name(record.verdict));
     let verdict = match record.verdict {
@@ -23,7 +24,7 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
     };
     let remarks = remarks(record).map(|remarks| format!("\n  {remarks}")).unwrap_or_default();
     if record.broker.is_some() {
-        // It took as long as it took, and its events have no hash, which is of runs that can be made again.
+        // A live run has no virtual time, and no trace hash because it is not reproducible.
         return format!(
             "{verdict} {:<name_width$}  seed {:<4} {:>5.1} s  {}{remarks}",
             record.scenario.name,
@@ -44,7 +45,7 @@ pub(crate) fn run_line(record: &RunRecord, name_width: usize, style: Style) -> S
     )
 }
 
-/// Why a run did not pass: reasons, witnesses, and the command that runs it again. Empty for a pass.
+/// Formats a failed run's reasons, witnesses and replay command. Returns an empty string for a passing run.
 pub(crate) fn failure(record: &RunRecord, style: Style) -> String {
     let mut text = String::new();
     if record.verdict == Verdict::Pass {
@@ -69,8 +70,8 @@ pub(crate) fn failure(record: &RunRecord, style: Style) -> String {
     text
 }
 
-/// Each invariant's verdict over all seeds of one scenario, the worst of each, grouped by verdict. Of those that hold,
-/// only their number is given, unless the user asks for the whole list. The warnings follow.
+/// Formats the worst verdict of each invariant over a scenario's seeds, grouped by verdict and followed by the
+/// warnings. Invariants that hold are only counted, unless `verbose` is set.
 pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) -> String {
     let mut worst: BTreeMap<&str, (u8, &InvariantResult, u64)> = BTreeMap::new();
     let mut order = Vec::new();
@@ -124,7 +125,7 @@ pub(crate) fn invariants(records: &[&RunRecord], verbose: bool, style: Style) ->
     text + &chaos(records, style) + &warnings(records.iter().copied(), false, style)
 }
 
-/// Each warning with its explanation, once for each scenario. `named` adds the name of the scenario.
+/// Formats each warning with its explanation, once per scenario. `named` adds the scenario's name.
 pub(crate) fn warnings<'a>(records: impl IntoIterator<Item = &'a RunRecord>, named: bool, style: Style) -> String {
     let mut text = String::new();
     for warning in ScenarioWarning::all(records) {
@@ -145,7 +146,7 @@ fn witness(result: &InvariantResult, style: Style) -> String {
     text
 }
 
-/// How often each chaos point took its turn, over all seeds; nothing without chaos.
+/// Formats how often each chaos point fired over all seeds. Returns an empty string if the runs have no chaos points.
 fn chaos(records: &[&RunRecord], style: Style) -> String {
     let mut fired: BTreeMap<&str, u64> = BTreeMap::new();
     for point in records.iter().flat_map(|record| &record.chaos) {
@@ -159,12 +160,12 @@ fn chaos(records: &[&RunRecord], style: Style) -> String {
 }
 
 const HOLDS: u8 = 0;
-/// The weight of what had nothing to check, and was not required to.
+/// The severity of an optional invariant that had nothing to check.
 const UNASKED: u8 = 1;
-/// The weight of what is not recoverable.
+/// The severity of an invariant with the verdict `NotRecoverable`.
 const EXCUSED: u8 = 3;
 
-/// The worst has the most.
+/// Ranks an invariant's result by severity. Higher is worse.
 fn weight(result: &InvariantResult) -> u8 {
     match result.verdict {
         InvariantVerdict::Holds => HOLDS,
@@ -176,8 +177,8 @@ fn weight(result: &InvariantResult) -> u8 {
     }
 }
 
-/// The last lines: how many of the `planned` runs (those made, if their seeds have no end) ended how, how many were run
-/// `twice`, and how fast it went.
+/// Formats a sweep's final summary: the number of runs per verdict, the number run `twice`, and the simulation speed.
+/// For an open seed range, `planned` is the number of finished runs.
 pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style: Style) -> String {
     let mut counts: BTreeMap<Verdict, usize> = BTreeMap::new();
     for record in records {
@@ -188,7 +189,7 @@ pub(crate) fn summary(records: &[RunRecord], planned: usize, twice: usize, style
     if records.len() < planned {
         parts.push(format!("{} not run", planned - records.len()));
     }
-    // A sum of nothing is -0.
+    // Use `fold`, because `sum` of no floats is -0, which would print with a sign.
     let simulated = records.iter().fold(0.0, |sum, record| sum + record.virtual_seconds);
     let wall = records.iter().fold(0.0, |sum, record| sum + record.wall_seconds);
     let published: u64 = records.iter().map(|record| record.messages.published).sum();

@@ -1,5 +1,5 @@
-//! A call that ends before it has a verdict: people are told on standard error, programs that read objects from
-//! standard output get one.
+//! Reports errors that end a command before it has a verdict: as text on standard error and, in JSON mode, as an object
+//! on standard output.
 
 use std::io;
 
@@ -7,14 +7,14 @@ use serde_json::json;
 
 use crate::cli::terminal::streams::{MessageFormat, Streams};
 
-/// Says why, and gives the exit code.
+/// Reports the error message `why` and returns the exit code `code`.
 pub(crate) fn refuse(why: &str, code: u8, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<u8> {
     writeln!(streams.err, "ferret: {why}")?;
     tell_programs(why, format, streams)?;
     Ok(code)
 }
 
-/// The object alone, where people have been told.
+/// Prints only the JSON error object, if in JSON mode. The caller prints the human-readable message.
 pub(crate) fn tell_programs(why: &str, format: MessageFormat, streams: &mut Streams<'_>) -> io::Result<()> {
     match format {
         MessageFormat::Human => Ok(()),

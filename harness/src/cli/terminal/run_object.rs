@@ -1,18 +1,18 @@
-//! A run in one JSON object, for programs that read standard output.
+//! The JSON summary of a run for `--message-format json`.
 
 use std::iter;
 
 use ferret_reports::RunRecord;
 use serde_json::json;
 
-/// The JSON object of a run.
+/// Builds the JSON summary of a run. `report` is the path of its HTML report.
 pub(crate) fn run_object(record: &RunRecord, report: &str) -> serde_json::Value {
     let invariants: serde_json::Map<String, serde_json::Value> =
         record.invariants.iter().map(|result| (result.name.clone(), json!(result.verdict))).collect();
     let mut faults = serde_json::Map::new();
     for fault in &record.faults {
         let step = fault.step.to_string();
-        // A step that is done again and again: "3", "3.2", "3.3".
+        // Repetitions of a step get numbered keys: "3", "3.2", "3.3".
         let again = (2..).map(|time| format!("{step}.{time}"));
         let free = iter::once(step.clone()).chain(again).find(|name| !faults.contains_key(name));
         faults.insert(free.expect("there is always another number"), json!(fault.effect));

@@ -1,9 +1,9 @@
-//! Text from outside on its way to a terminal, where control characters are orders: they are shown, not obeyed.
+//! Escapes control characters in untrusted text, so that a terminal displays them instead of interpreting them.
 //!
-//! Names of files, records that somebody else wrote, mistakes in either: whatever it is, it passes through
-//! [`Printable`] last. What Ferret itself writes there is let through: colours, and the way back to the beginning of a
-//! line. In files and pipes, what is for programs stays as it is, byte for byte; what is for people is
-//! [`Printable::plain`] there. [`Shown`] escapes paths in any text.
+//! All terminal output, including file names, loaded records and error messages, passes through [`Printable`] last. It
+//! allows only the sequences that Ferret uses: colours and clearing the line. In files and pipes, machine-readable
+//! output is unchanged, and human-readable output uses [`Printable::plain`]. [`Shown`] escapes paths for use in any
+//! text.
 
 use std::{
     io::{self, Write},
@@ -12,15 +12,15 @@ use std::{
 
 use crate::visible::{line, visible};
 
-/// How Ferret takes back its line of progress.
+/// The escape sequence that erases the progress line.
 pub(crate) const CLEAR_LINE: &str = "\r\x1b[K";
 
-/// Longer sequences are none of ours.
+/// An upper bound on the length of the escape sequences that Ferret emits.
 const SEQUENCE_BYTES_MAX: usize = 16;
 
-/// A path, or a word from outside, in a text.
+/// Formats a path or an untrusted string for safe display.
 pub(crate) trait Shown {
-    /// The same, with its control characters escaped.
+    /// Returns the text with its control characters escaped.
     fn shown(&self) -> String;
 }
 
@@ -36,12 +36,13 @@ impl Shown for str {
     }
 }
 
-/// A terminal that obeys nobody but Ferret; or a stream for plain text, which obeys nobody.
+/// A writer that escapes control characters. Ferret's colour and clear-line sequences pass through, except in plain
+/// mode.
 pub struct Printable<W> {
     terminal: W,
-    /// Whether Ferret's own orders pass.
+    /// Whether colour and clear-line sequences pass through.
     ours: bool,
-    /// The beginning of what may be a sequence of ours, or a control character of two bytes.
+    /// Buffered bytes that may start an allowed escape sequence or a multi-byte control character.
     held: Vec<u8>,
 }
 
@@ -50,7 +51,7 @@ impl<W: Write> Printable<W> {
         Self { terminal, ours: true, held: Vec::new() }
     }
 
-    /// For what has no colours and no progress.
+    /// Creates a writer that allows no escape sequences, for output without colours or a progress line.
     pub fn plain(stream: W) -> Self {
         Self { terminal: stream, ours: false, held: Vec::new() }
     }
@@ -58,8 +59,8 @@ impl<W: Write> Printable<W> {
     fn take(&mut self, byte: u8, out: &mut Vec<u8>) {
         self.held.push(byte);
         match self.held[..] {
-            // In UTF-8, the control characters beyond ASCII begin with 0xc2, those of the writing direction with 0xd8
-            // or 0xe2, as do others.
+            // In UTF-8, non-ASCII control characters start with 0xc2, and bidirectional controls with 0xd8 or 0xe2.
+            // Harmless characters share these prefixes, so wait for more bytes.
             [0xc2 | 0xd8 | 0xe2] | [0xe2, 0x80 | 0x81] => {}
             [0xe2, 0x82..=0xbf] => out.append(&mut self.held),
             [0xc2 | 0xd8 | 0xe2, _] | [0xe2, 0x80 | 0x81, _] => {
@@ -68,14 +69,15 @@ impl<W: Write> Printable<W> {
             }
             [b'\n' | b'\t'] | [0x20..=0x7e] | [0x80..=0xff] => out.append(&mut self.held),
             _ if !self.ours => self.show(out),
-            // Colours.
+            // Allow colour sequences.
             [0x1b, b'[', ref numbers @ .., b'm'] if numbers.iter().all(|byte| matches!(byte, b'0'..=b'9' | b';')) => {
                 out.append(&mut self.held);
             }
             _ if self.held == CLEAR_LINE.as_bytes() => out.append(&mut self.held),
             _ if self.may_become_ours() => {}
             _ => {
-                // It is none of ours; but what follows its first byte may be.
+                // This sequence is not allowed. Escape its first byte and rescan the rest, which may start an allowed
+                // sequence.
                 let rest = self.held.split_off(1);
                 self.show(out);
                 rest.into_iter().for_each(|byte| self.take(byte, out));
@@ -92,7 +94,7 @@ impl<W: Write> Printable<W> {
         (colour || CLEAR_LINE.as_bytes().starts_with(&self.held)) && self.held.len() <= SEQUENCE_BYTES_MAX
     }
 
-    /// What is held, for eyes only.
+    /// Moves the buffered bytes to `out`, with control characters escaped.
     fn show(&mut self, out: &mut Vec<u8>) {
         let text: String = String::from_utf8_lossy(&self.held).chars().map(visible).collect();
         out.extend(text.into_bytes());
@@ -117,11 +119,11 @@ impl<W: Write> Write for Printable<W> {
 mod tests {
     use super::*;
 
-    /// What a terminal gets of `text`, which comes in pieces of so many bytes.
+    /// Returns the output of [`Printable`] for `text`, written in chunks of `piece` bytes.
     fn printed(text: &str, piece: usize) -> String {
         let mut terminal = Printable::new(Vec::new());
         for bytes in text.as_bytes().chunks(piece) {
-            terminal.write_all(bytes).expect("it takes everything");
+            terminal.write_all(bytes).expect("writing to a Vec cannot fail");
         }
         String::from_utf8(terminal.terminal).expect("it is text")
     }
@@ -151,7 +153,7 @@ mod tests {
     #[test]
     fn on_a_plain_stream_nothing_is_obeyed() {
         let mut stream = Printable::plain(Vec::new());
-        write!(stream, "\u{1b}[31mred\r\u{1b}[K→\n").expect("it takes everything");
+        write!(stream, "\u{1b}[31mred\r\u{1b}[K→\n").expect("writing to a Vec cannot fail");
         assert_eq!(String::from_utf8(stream.terminal).expect("it is text"), "\\u{1b}[31mred\\r\\u{1b}[K→\n");
     }
 

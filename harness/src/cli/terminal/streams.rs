@@ -1,4 +1,4 @@
-//! Where output goes, and in which form.
+//! The output streams and message formats of the command line.
 
 use std::io::Write;
 
@@ -6,7 +6,7 @@ use clap::ValueEnum;
 
 use crate::cli::terminal::style::Style;
 
-/// Where output goes. Tests give buffers.
+/// Standard output and standard error, with their styles. Tests substitute buffers.
 pub struct Streams<'a> {
     pub out: &'a mut dyn Write,
     pub err: &'a mut dyn Write,
@@ -18,8 +18,8 @@ pub struct Streams<'a> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum MessageFormat {
-    /// For people
+    /// Human-readable text
     Human,
-    /// One JSON object per run and line, or per file that cannot be run
+    /// One line of JSON per run, or per file that cannot be run
     Json,
 }

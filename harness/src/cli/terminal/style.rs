@@ -1,8 +1,8 @@
-//! How text is written on a stream: its colours, where a terminal wants any, and its width.
+//! Colours and line wrapping for text output.
 
 use std::io::{IsTerminal, stderr, stdout};
 
-/// How to write on a stream.
+/// The colour setting and line width of an output stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Style {
     pub colour: bool,
@@ -11,15 +11,15 @@ pub struct Style {
 }
 
 impl Style {
-    /// For files, pipes and tests.
+    /// The style without colours, for files, pipes and tests.
     pub const PLAIN: Self = Self { colour: false, width: 100 };
 
-    /// For standard output.
+    /// Returns the style for standard output.
     pub fn of_stdout() -> Self {
         Self { colour: stdout().is_terminal() && wants_colour(), ..Self::PLAIN }
     }
 
-    /// For standard error.
+    /// Returns the style for standard error.
     pub fn of_stderr() -> Self {
         Self { colour: stderr().is_terminal() && wants_colour(), ..Self::PLAIN }
     }
@@ -49,14 +49,14 @@ impl Style {
     }
 }
 
-/// <https://no-color.org>: any value but an empty one.
+/// Returns `false` if `NO_COLOR` is non-empty (<https://no-color.org>) or `TERM` is `dumb`.
 fn wants_colour() -> bool {
     std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
         && std::env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
-/// `lead` and then `text`, broken between words; what follows the first line stands below the text's beginning.
-/// Lines that `text` has already are kept as they are.
+/// Returns `lead` followed by `text`, word-wrapped to `width` with a hanging indent. Only the first line of `text` is
+/// wrapped; later lines are unchanged.
 pub(crate) fn wrapped(lead: &str, text: &str, width: usize) -> String {
     let indent = " ".repeat(lead.chars().count());
     let mut lines = text.lines();

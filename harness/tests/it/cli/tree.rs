@@ -1,4 +1,4 @@
-//! What the tree ships, as the program sees it: schemas and scenarios.
+//! Tests that the schemas and scenarios in the repository match the program.
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn the_schemas_in_the_tree_are_those_that_this_program_prints() {
         };
         assert_eq!(code, exit::PASS);
         let kept = fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap_or_default();
-        assert!(kept == out, "write it anew: cargo run -- schema {what} > {file}");
+        assert!(kept == out, "the schema is outdated; run: cargo run -- schema {what} > {file}");
     }
 }
 

@@ -1,4 +1,4 @@
-//! `--format history`: what `ferret judge` says of it is what the run's own checkers said.
+//! Tests that `ferret judge` on a `--format history` export agrees with the run's own checkers.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{Exported, ROUGH, ferret, text};
 
-/// What `ferret judge` says of the run's history: exit code and output.
+/// Runs `ferret judge` on the exported history and returns its exit code and output.
 fn judged(run: &Exported) -> (u8, String) {
     let history = run.path("history.jsonl");
     fs::write(&history, run.export("history", &[])).expect("it can be written");
@@ -19,7 +19,7 @@ fn judge(history: &Path, out: &Path) -> (u8, String) {
     (code, String::from_utf8_lossy(&said).into_owned() + &err)
 }
 
-/// Consumers that ack, getters, and two queues.
+/// Returns a scenario with two queues: one read by consumers and one by `basic.get`.
 fn busy() -> String {
     let more = "[[queues]]\nname = \"drawer\"\n[[publishers]]\nname = \"put\"\nqueue = \"drawer\"\nrate = 20\n\
                 [[getters]]\nname = \"get\"\nqueue = \"drawer\"\nrate = 30\n[timeline]";
@@ -43,7 +43,7 @@ fn the_history_of_a_run_that_passes_is_accepted() {
     assert!(count("dequeue", "orders") >= count("enqueue", "orders") * 9 / 10);
 }
 
-/// Connections break so often that what a get takes with it is sometimes lost, with a bug that settles it at once.
+/// Returns a scenario with frequent connection resets, so that the `get-settles` bug sometimes loses a message.
 fn breaking() -> String {
     busy().replace(
         "[timeline]\nsteps = [",

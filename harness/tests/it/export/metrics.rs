@@ -1,15 +1,15 @@
-//! `--format openmetrics`: the rules of the text format that a scraper stumbles over, and the figures.
+//! Tests that `--format openmetrics` is valid for scrapers and has the correct values.
 //!
-//! `harness/tests/exports/run.sh` gives the same to the strict parser of Prometheus's own client.
+//! `harness/tests/exports/run.sh` also checks the output with the Prometheus client's strict parser.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Exported, ROUGH};
 
-/// A sample: name with labels, and value.
+/// Sample values by series (metric name with labels).
 type Samples = BTreeMap<String, f64>;
 
-/// All samples of a text, or the first rule that it breaks.
+/// Parses OpenMetrics text into samples, or returns the first format error.
 fn read(text: &str) -> Result<Samples, String> {
     let body = text.strip_suffix("# EOF\n").ok_or("it does not end with # EOF")?;
     let (mut samples, mut families) = (Samples::new(), BTreeSet::new());
@@ -62,7 +62,7 @@ fn read(text: &str) -> Result<Samples, String> {
     Ok(samples)
 }
 
-/// The buckets of a histogram in the order of their edges.
+/// Returns the buckets of a histogram, sorted by upper bound.
 fn buckets(samples: &Samples, family: &str) -> Vec<(String, f64)> {
     let of_family = samples.iter().filter(|(series, _)| series.starts_with(&format!("{family}_bucket{{")));
     let mut buckets: Vec<(String, f64)> = of_family
@@ -93,7 +93,7 @@ fn what_a_scraper_would_refuse_is_refused() {
     }
 }
 
-/// Where no fault ended, there was nothing to recover from: 0 s would be the best figure of all.
+/// If no fault ended, recovery time must be omitted, because 0 s would look like a perfect result.
 #[test]
 fn what_was_not_measured_has_no_figure() {
     let quiet = ROUGH.split("[timeline]").next().expect("it begins without a fault");
@@ -128,7 +128,7 @@ fn the_figures_are_those_of_the_record() {
     assert_eq!(sample("ferret_invariant", r#",invariant="prefetch",ferret_invariant="violated""#), 0);
     let buckets = buckets(&samples, "ferret_confirm_latency_seconds");
     assert_eq!(buckets.len(), 15);
-    assert!(buckets.is_sorted_by(|a, b| a.1 <= b.1), "buckets count from the lowest on: {buckets:?}");
+    assert!(buckets.is_sorted_by(|a, b| a.1 <= b.1), "buckets are cumulative: {buckets:?}");
     let confirm = record.latency.confirm.expect("something was confirmed");
     let below = |nanos: u64| {
         let seconds = nanos as f64 / 1e9;

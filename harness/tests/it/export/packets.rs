@@ -1,4 +1,4 @@
-//! `--format pcap`: what the file says, read by a reader of its own; and that capturing changes no run.
+//! Tests `--format pcap` with an independent parser, and that capturing does not change a run.
 
 use std::{collections::BTreeMap, fs, sync::atomic::AtomicBool};
 
@@ -15,7 +15,7 @@ use super::{Exported, ROUGH, ferret, text};
 
 type Address = [u8; 4];
 
-/// Who sends, and who receives.
+/// The source and destination, each as address and port.
 type Ends = ((Address, u16), (Address, u16));
 
 /// A TCP segment of a capture.
@@ -46,7 +46,7 @@ fn word(bytes: &[u8], at: usize) -> u32 {
     long(bytes, at).swap_bytes()
 }
 
-/// The blocks of a pcapng file: kind and body.
+/// Returns the type and body of each block in a pcapng file.
 fn blocks(file: &[u8]) -> Vec<(u32, &[u8])> {
     let (mut at, mut found) = (0, Vec::new());
     while at < file.len() {
@@ -97,19 +97,19 @@ fn segment(at: u64, datagram: &[u8], comment: Option<String>) -> Segment {
     }
 }
 
-/// One direction of a connection, as somebody sees it who knows nothing but the packets.
+/// One direction of a TCP connection, reconstructed from the captured packets.
 #[derive(Default)]
 struct Direction {
     initial: Option<u32>,
     bytes: Vec<u8>,
-    /// Positions that were sent, a FIN's included.
+    /// The count of sequence numbers sent, including one for a FIN.
     sent: u64,
 }
 
-/// Puts the streams of a capture together.
+/// Reassembles the TCP streams of a capture.
 ///
-/// Refuses what a capture at the senders cannot have: bytes that nobody sent, an acknowledgement of what was not sent
-/// yet, a packet outside of a connection, and a byte that was sent again as another one.
+/// Fails on anything impossible in a sender-side capture: a gap in the data, an ACK of unsent data, a packet outside a
+/// connection, or a retransmission with different bytes.
 fn streams(segments: &[Segment]) -> Result<BTreeMap<Ends, Vec<u8>>, String> {
     let mut directions: BTreeMap<Ends, Direction> = BTreeMap::new();
     for (number, segment) in segments.iter().enumerate() {
@@ -137,7 +137,7 @@ fn streams(segments: &[Segment]) -> Result<BTreeMap<Ends, Vec<u8>>, String> {
             continue;
         }
         let Some(initial) = direction.initial else { return refuse("the stream was never opened") };
-        // The byte before the first of a probe is the SYN.
+        // The SYN takes one sequence number. A probe can repeat that number, so the offset may wrap.
         let position = segment.sequence.wrapping_sub(initial).wrapping_sub(1);
         if segment.payload.is_empty() && !segment.fin {
             continue;
@@ -168,10 +168,13 @@ fn a_capture_of_a_rough_run_gives_whole_streams_and_says_what_was_lost() {
     }
     assert!(streams.keys().any(|(_, to)| to.1 == 25672), "nodes talk to each other");
     let with = |comment: &str| segments.iter().filter(|it| it.comment.as_deref() == Some(comment)).count();
-    for comment in ["lost by chance", "lost to a cut", "doubled on its way"] {
+    for comment in ["lost at random", "lost to a partition", "duplicated in transit"] {
         assert!(with(comment) > 0, "nothing was {comment}");
     }
-    assert!(segments.iter().any(|it| it.fin) && segments.iter().any(|it| it.rst), "a killed node says goodbye");
+    assert!(
+        segments.iter().any(|it| it.fin) && segments.iter().any(|it| it.rst),
+        "the capture has FIN and RST segments"
+    );
 }
 
 #[test]
@@ -179,7 +182,7 @@ fn a_stream_with_a_hole_is_refused_and_so_is_an_early_acknowledgement() {
     let run = Exported::run(ROUGH, &[]);
     let whole = segments(&run.export("pcap", &[]));
     let with_payload = |it: &Segment| !it.payload.is_empty() && it.to.1 == 5672;
-    // The first bytes of the capture's first client; unless sent again, they are now missing.
+    // Remove the first client's first data segment and its retransmissions, leaving a gap.
     let first = whole.iter().position(with_payload).expect("a client speaks");
     let ends = (whole[first].from, whole[first].to);
     let mut hole = whole.clone();
@@ -214,7 +217,7 @@ fn capturing_changes_nothing_and_tells_what_the_trace_tells() {
         TraceKind::PacketLost,
         TraceKind::PacketOverflowed,
     ];
-    // A cut takes packets at either end of their way; each is captured once.
+    // A cut link drops a packet on send or on arrival. Either way, the packet is captured once.
     assert!(with.packets.len() >= traced(&departed));
     assert!(with.packets.len() <= traced(&departed) + traced(&[TraceKind::PacketCut]));
     assert!(fate(|it| it == Fate::Cut) > 0 && fate(|it| it == Fate::Unheard) == 0);
@@ -229,7 +232,7 @@ fn a_run_that_this_program_does_not_give_is_not_exported() {
     let out = run.path("none.pcapng");
     let (code, _, err) = ferret(&["export", text(&run.record()), "--format", "pcap", "--out", text(&out)]);
     assert_eq!(code, 103, "{err}");
-    assert!(err.contains("this program gives another run") && err.contains("ferret run "), "{err}");
+    assert!(err.contains("this build does not reproduce the recorded run") && err.contains("ferret run "), "{err}");
     assert!(!out.exists());
 }
 
@@ -240,7 +243,7 @@ fn a_run_that_kept_no_history_is_exported_where_none_is_needed_and_elsewhere_say
     assert!(!streams(&segments(&run.export("pcap", &[]))).expect("whole streams").is_empty());
     let (code, _, err) = ferret(&["export", text(&run.path("run")), "--format", "events"]);
     assert_eq!(code, exit::USAGE, "{err}");
-    let again = format!("Make it anew: {} --keep all", run.read().replay);
+    let again = format!("Run it again: {} --keep all", run.read().replay);
     assert!(err.contains("rough/seed-1 has no history.jsonl.gz") && err.contains(&again), "{err}");
 }
 
@@ -257,7 +260,7 @@ fn a_run_with_another_client_and_a_planted_bug_is_exported_as_it_was() {
 fn the_client_of_a_run_that_was_compared_with_another_is_known() {
     let run = Exported::run(ROUGH, &["--client", "lapin"]);
     let mut record = run.read();
-    // What it takes to see again that two runs differ.
+    // The replay command of a nondeterministic run ends with this flag.
     record.replay += " --verify-determinism";
     fs::write(run.record(), serde_json::to_vec(&record).expect("it is JSON")).expect("written");
     assert!(!run.export("pcap", &[]).is_empty());

@@ -1,4 +1,4 @@
-//! `--format perfetto`: the rules of the trace event format, and that the trace tells what the record tells.
+//! Tests that `--format perfetto` follows the trace event format and matches the run record.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,16 +16,16 @@ use serde_json::{Value, json};
 
 use super::{Exported, ROUGH};
 
-/// Process and thread.
+/// The process id and thread id of a track.
 type Track = (u64, u64);
 
-/// A span: process, category, number.
+/// The key of an async span: process id, category and span id.
 type Span = (u64, String, String);
 
-/// From, to, name.
+/// The start time, end time and name of a slice.
 type Slice<'t> = (u64, u64, &'t str);
 
-/// What is wrong with a trace, if anything: the first rule that it breaks.
+/// Validates a trace and returns the first format error.
 fn check(trace: &Value) -> Result<(), String> {
     let events = trace["traceEvents"].as_array().ok_or("there is no list of events")?;
     let mut named_processes = BTreeSet::new();
@@ -108,7 +108,7 @@ fn check(trace: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// A trace of these events on a track with a name.
+/// Returns a trace with `events` on one named track.
 fn of(events: &[Value]) -> Value {
     let name = |what: &str| json!({ "name": what, "ph": "M", "pid": 1, "tid": 1, "args": { "name": "n1" } });
     let mut all = vec![name("process_name"), name("thread_name")];
@@ -200,7 +200,7 @@ fn syncs_end_when_the_simulated_disks_have_synced() {
     let options = RunOptions { record_trace: true, ..RunOptions::default() };
     let run = run::run(&scenario, 1, &options, &AtomicBool::new(false), &Progress::default());
     let mut written = Vec::new();
-    perfetto::write(&mut written, &run.record, &run.history).expect("memory takes everything");
+    perfetto::write(&mut written, &run.record, &run.history).expect("writing to a Vec cannot fail");
     let trace: Value = serde_json::from_slice(&written).expect("the trace is JSON");
     let events = trace["traceEvents"].as_array().expect("a list");
     for node in &run.record.timeline.nodes {
@@ -217,7 +217,7 @@ fn syncs_end_when_the_simulated_disks_have_synced() {
         let told: BTreeSet<u64> =
             syncs.map(|it| it["ts"].as_u64().unwrap_or(0) + it["dur"].as_u64().unwrap_or(0)).collect();
         assert!(told.is_subset(&really), "{node}: {:?}", told.difference(&really).collect::<Vec<_>>());
-        // The others are of files and folders that are no log.
+        // The remaining fsyncs are of directories and of files other than the log.
         assert!(told.len() * 10 > really.len() * 8, "{node}: {} of {}", told.len(), really.len());
     }
 }

@@ -1,8 +1,8 @@
-//! Baselines: what is kept of runs, and how later ones compare with it.
+//! Tests for saving baselines and comparing later runs with them.
 
 use super::*;
 
-/// A baseline of ten seeds, which is enough for gates of a few.
+/// Returns a workspace with a ten-seed baseline and a two-seed gate.
 fn ten_seeds() -> Workspace {
     let workspace = workspace();
     workspace.ferret(&["run", "@s", "--seeds", "1..10", "--out", "@base"], &good());
@@ -27,7 +27,7 @@ fn what_moved_since_the_baseline_is_a_table_that_says_how_sure_it_is() {
     assert_eq!(said.code, 10, "{}", said.out);
     insta::assert_snapshot!(said.out);
     let same = workspace.ferret(&["baseline", "compare", "@base", "@base.json", "--tolerance", "0%"], &slow);
-    assert_eq!((same.code, same.out.as_str()), (exit::PASS, "pass: 10 runs compared, nothing moved\n"));
+    assert_eq!((same.code, same.out.as_str()), (exit::PASS, "pass: 10 runs compared, nothing changed\n"));
 }
 
 #[test]
@@ -37,7 +37,7 @@ fn too_few_seeds_to_compare_are_no_pass_and_no_regression() {
     workspace.ferret(&["run", "@s", "--seeds", "1..3", "--out", "@now"], &slow);
     let said = workspace.ferret(&["baseline", "compare", "@now", "@base.json"], &slow);
     assert_eq!(said.code, 104, "{}", said.out);
-    assert!(said.out.contains("first may be worse, and there are too few seeds to be sure: make 17"), "{}", said.out);
+    assert!(said.out.contains("first may be worse, and there are too few seeds to be sure: run 17"), "{}", said.out);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn where_something_looks_worse_more_seeds_are_run_until_it_is_sure() {
     ran.sort_unstable();
     ran.dedup();
     assert_eq!(ran, [1, 2, 3, 4, 5, 6], "four more seeds are enough");
-    // A baseline of few seeds takes more; the other seeds of one that is only unlucky do not go on.
+    // A small baseline needs more extra seeds. If the first seeds were slow only by chance, the extra runs stop early.
     let workspace = super::workspace();
     workspace.write("gate.toml", &POLICY.replace("\"< 1s\"", "\"< 9s\""));
     assert_eq!(gate(&workspace, &[], &Script { slower: 1, ..good() }).code, 10);
@@ -90,7 +90,7 @@ fn a_scenario_that_only_one_has_is_missed() {
     let workspace = ten_seeds();
     workspace.write("s/b.toml", &named("second"));
     assert_eq!(gate(&workspace, &[], &good()).code, 104);
-    assert!(baseline_check(&workspace).1.contains("second is not in the baseline: save it anew"));
+    assert!(baseline_check(&workspace).1.contains("second is not in the baseline: save it again"));
     fs::rename(workspace.path("s/a.toml"), workspace.path("a.toml")).expect("it is there");
     assert_eq!(gate(&workspace, &[], &good()).code, 104);
     assert!(baseline_check(&workspace).1.contains("first of the baseline was not run"));
@@ -114,7 +114,7 @@ fn a_run_that_did_not_pass_is_no_baseline() {
     workspace.ferret(&["run", "@s", "--out", "@now"], &script);
     let said = workspace.ferret(&["baseline", "save", "@now", "@new.json"], &script);
     assert_eq!((said.code, workspace.path("new.json").exists()), (99, false));
-    assert!(said.err.contains("only what passed is a baseline"), "{}", said.err);
+    assert!(said.err.contains("only a passing run can be saved as a baseline"), "{}", said.err);
 }
 
 #[test]
@@ -141,7 +141,7 @@ fn what_is_no_baseline_is_not_written_over() {
     let before = workspace.read("gate.toml");
     let said = workspace.ferret(&["baseline", "save", "@base", "@gate.toml"], &good());
     assert_eq!((said.code, workspace.read("gate.toml")), (exit::USAGE, before));
-    assert!(said.err.contains("gate.toml exists and is no baseline"), "{}", said.err);
+    assert!(said.err.contains("gate.toml exists and is not a baseline"), "{}", said.err);
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@base.json"], &good()).code, exit::PASS);
     std::fs::write(workspace.path("binary"), [0xff, 0xfe]).expect("it can be written");
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@binary"], &good()).code, exit::USAGE);
@@ -155,7 +155,7 @@ fn a_baseline_that_must_be_saved_anew_can_be() {
     workspace.write("base.json", &saved.replacen(line, &format!("{line},\n{line}"), 1));
     let said = workspace.ferret(&["baseline", "compare", "@base", "@base.json"], &good());
     assert_eq!(said.code, exit::INVALID_SCENARIO, "{}", said.err);
-    assert!(said.err.contains("stands twice"), "{}", said.err);
+    assert!(said.err.contains("appears twice"), "{}", said.err);
     assert_eq!(workspace.ferret(&["baseline", "save", "@base", "@base.json"], &good()).code, exit::PASS);
     assert_eq!(workspace.read("base.json"), saved);
 }

@@ -1,4 +1,4 @@
-//! Runs that were made before, elsewhere or by another program, as the gate takes them.
+//! Tests for `ferret gate --from`, which evaluates existing runs, possibly from another machine or build.
 
 use super::*;
 
@@ -24,7 +24,7 @@ fn a_gate_judges_runs_that_were_made_elsewhere() {
 #[test]
 fn a_sweep_of_which_runs_are_missing_is_not_shown_as_one_that_passed() {
     let workspace = workspace();
-    for (seeds, told) in [("1..2", "2 of 3 runs pass, 1 not made"), ("1..1", "1 of 3 runs pass, 2 not made")] {
+    for (seeds, told) in [("1..2", "2 of 3 runs pass, 1 skipped"), ("1..1", "1 of 3 runs pass, 2 skipped")] {
         workspace.ferret(&["run", "@s", "--seeds", seeds, "--out", "@w"], &good());
         assert_eq!(gate(&workspace, &["--from", "@w"], &good()).code, exit::INCOMPLETE);
         let (summary, report) = (workspace.read("out/summary.md"), workspace.read("out/report.html"));
@@ -43,7 +43,7 @@ fn runs_of_a_scenario_that_was_edited_since_are_missing_and_it_is_said_why() {
     let (record, summary) = (workspace.read("out/gate.json"), workspace.read("out/summary.md"));
     let edited = "s/a.toml was edited since these runs were made";
     assert!(record.contains("0 of 3 runs pass, 3 were not made: ") && record.contains(edited), "{record}");
-    assert!(summary.contains(edited) && !summary.contains("nobody has made them"), "{summary}");
+    assert!(summary.contains(edited) && !summary.contains("no results were found for them"), "{summary}");
 }
 
 #[test]
@@ -77,7 +77,7 @@ fn what_must_happen_at_least_once_is_judged_over_the_runs_that_the_gate_takes() 
     workspace.ferret(&["run", "@s", "--out", "@w", "--seeds", "1..3"], &script());
     assert_eq!(gate(&workspace, &["--from", "@w"], &script()).code, 104);
     let record = workspace.read("out/first/seed-3/run.json");
-    assert_eq!(record.matches("did not in 3 seeds").count(), 1, "what is known is not told twice: {record}");
+    assert_eq!(record.matches("did not in 3 seeds").count(), 1, "the reason appears once: {record}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What a gate refuses before it runs anything, and who is told of it.
+//! Tests for input that a gate rejects before running, and for how each output format reports the error.
 
 use super::*;
 
@@ -6,7 +6,7 @@ use super::*;
 fn annotations_are_not_mixed_into_json() {
     let said = gate(&workspace(), &["--annotate", "github", "--message-format", "json"], &good());
     assert_eq!((said.code, said.out.as_str()), (exit::USAGE, ""));
-    assert!(said.err.contains("leave out one of them"), "{}", said.err);
+    assert!(said.err.contains("omit one of them"), "{}", said.err);
 }
 
 #[test]
@@ -16,7 +16,7 @@ fn a_filter_of_the_policy_that_picks_nothing_is_quoted() {
     let workspace = Workspace::new(&[("s/a.toml", &named("first")), ("gate.toml", policy)]);
     let said = gate(&workspace, &[], &good());
     assert_eq!(said.code, exit::NOTHING_SELECTED, "{}", said.err);
-    assert!(said.err.contains("the filter `tag(nobody)` picks none of 1 scenarios"), "{}", said.err);
+    assert!(said.err.contains("the filter `tag(nobody)` matches none of 1 scenarios"), "{}", said.err);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn whatever_keeps_a_gate_from_running_is_an_object_for_programs() {
     let nowhere = told(("", ""), &["--from", "@nowhere"], exit::INCOMPLETE);
     assert!(nowhere.contains("nowhere"), "{nowhere}");
     let nothing = told(("!name(soak)", "name(soak)"), &[], exit::NOTHING_SELECTED);
-    assert!(nothing.contains("picks none of 1 scenarios"), "{nothing}");
+    assert!(nothing.contains("matches none of 1 scenarios"), "{nothing}");
     let workspace = workspace();
     let args = ["gate", "@gate.toml", "--message-format", "json", "--out", "@gate.toml/out"];
     let said = workspace.ferret(&args, &good());

@@ -1,8 +1,8 @@
-//! Histories that `ferret judge` refuses, since no verdict over them would mean anything.
+//! Tests for histories that `ferret judge` rejects as malformed, because a verdict would be meaningless.
 
 use super::*;
 
-/// The mistakes of a history, as they are shown.
+/// Asserts that `history` is malformed and returns the error output.
 fn mistakes(history: &str, arguments: &[&str]) -> String {
     let (code, out, err) = ferret(history, arguments);
     assert_eq!((code, out.as_str()), (3, ""), "{err}");
@@ -64,7 +64,8 @@ fn a_mark_at_the_beginning_is_skipped() {
     assert_eq!(ferret(&format!("\u{feff}{STALE}"), &[]), (code, plain, String::new()));
 }
 
-/// A register written and read, or a queue; `42` stands for a value.
+/// Returns a register history and a queue history that each store `written` and read back `seen`. `42` is a placeholder
+/// for these raw JSON values.
 fn numbered(written: &str, seen: &str) -> [String; 2] {
     let (begin, end) = ((0, Some(1)), (2, Some(3)));
     let history = |write: &str, read: &str| {
@@ -94,7 +95,7 @@ fn numbers_that_would_be_rounded_to_one_are_refused() {
     assert!(largest.iter().all(|history| plainly(history) == Verdict::Violated));
     let keyed = STALE.replace("\"kind\"", "\"key\": 18446744073709551616, \"kind\"");
     assert!(mistakes(&keyed, &[]).contains("`key`"));
-    // Notes are nobody's values.
+    // The `note` field is not an operation's value, so its precision does not matter.
     let noted = STALE.replace("\"kind\"", "\"note\": 18446744073709551616, \"kind\"");
     assert_eq!(plainly(&noted), Verdict::Violated);
     assert_eq!(ferret(STALE, &["--initial", "18446744073709551616"]).0, 2);
@@ -108,7 +109,7 @@ fn numbers_that_would_be_rounded_to_one_are_refused() {
     assert_eq!(plainly(&edn("0.10")), Verdict::Holds);
 }
 
-/// Process 1 takes a lock from 1 to `until`, and gives it back from 2 to 3.
+/// Returns a history in which process 1 acquires a lock during `1..until` and releases it during `2..3`.
 fn taken(until: u64, outcome: &str) -> String {
     line(1, "acquire", Value::Null, 1, Some(until)).replace("\"ok\"", &format!("\"{outcome}\""))
         + &line(1, "release", Value::Null, 2, Some(3))
@@ -117,20 +118,20 @@ fn taken(until: u64, outcome: &str) -> String {
 #[test]
 fn a_process_that_does_two_things_at_once_is_refused() {
     let shown = mistakes(&taken(20, "ok"), &[]);
-    assert!(shown.contains("process 1 is still busy with what it began at line 1"), "{shown}");
+    assert!(shown.contains("process 1 is still busy with the operation it began at line 1"), "{shown}");
     assert!(mistakes(&taken(20, "fail"), &[]).contains("still busy"));
     assert_eq!(plainly(&taken(2, "ok")), Verdict::Holds);
-    // It gave up waiting, when, nobody knows.
+    // With an unknown outcome, the process may have stopped waiting at any time.
     assert_eq!(plainly(&taken(20, "info")), Verdict::Holds);
-    // Publishers do not wait for their confirms.
+    // Enqueues of one process may overlap, because publishers do not wait for confirms.
     let pipelined = line(0, "enqueue", json!(1), 0, Some(9)) + &line(0, "enqueue", json!(2), 1, Some(8));
     assert_eq!(plainly(&pipelined), Verdict::Holds);
-    // A coarse clock: nothing took any time.
+    // With a coarse clock, a zero-length operation may share its start time with the next.
     let quick = line(0, "write", json!(1), 5, Some(8)) + &line(0, "write", json!(2), 5, Some(5));
     assert_eq!(plainly(&quick), Verdict::Vacuous);
     let nested = line(0, "write", json!(1), 0, Some(9)) + &line(0, "write", json!(2), 1, Some(2));
     let shown = mistakes(&(nested + &line(0, "read", json!(1), 5, Some(6))), &[]);
-    assert_eq!(shown.matches("what it began at line 1").count(), 2, "{shown}");
+    assert_eq!(shown.matches("the operation it began at line 1").count(), 2, "{shown}");
 }
 
 #[test]
@@ -158,7 +159,7 @@ fn what_looks_like_an_operation_in_a_log_is_never_skipped() {
 fn an_event_is_skipped_only_if_its_process_is_a_keyword() {
     for process in ["x", "\"0\"", "nil"] {
         let strange = JEPSEN.replace(":process 3", &format!(":process {process}"));
-        assert!(mistakes(&strange, &[]).contains("the :process of an event is no number"));
+        assert!(mistakes(&strange, &[]).contains("the :process of an event is not a number"));
     }
     let (_, out, _) = ferret(JEPSEN, &[]);
     assert!(out.contains(", 1 skipped"), "{out}");
@@ -218,7 +219,7 @@ fn a_page_of_anothers_is_not_replaced() {
     let (history, page) = (folder.path().join("history"), folder.path().join("report.html"));
     fs::write(&history, line(0, "enqueue", json!(5), 0, Some(1))).expect("a history file");
     let judge = || called(&["judge".into(), history.clone().into(), "--out".into(), folder.path().into()]);
-    assert_eq!((judge().0, judge().0), (0, 0), "its own page is");
+    assert_eq!((judge().0, judge().0), (0, 0), "Ferret's own report is overwritten");
     for foreign in ["mine", "<!doctype html><p>Ferret run report</p>"] {
         fs::write(&page, foreign).expect("a page");
         let (code, _, err) = judge();

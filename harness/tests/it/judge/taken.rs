@@ -1,8 +1,9 @@
-//! Histories as Jepsen, its checkers and people write them, each beside a near twin with another verdict.
+//! Tests for accepted history formats and models. Each history is paired with a nearly identical one that has a
+//! different verdict.
 
 use super::*;
 
-/// Events of Jepsen's, one after the other: process, type, operation and value.
+/// Formats `(process, type, operation, value)` tuples as Jepsen EDN events.
 fn edn(events: &[(u32, &str, &str, &str)]) -> String {
     let event = |(process, kind, verb, value): &(u32, &str, &str, &str)| {
         format!("{{:process {process}, :type :{kind}, :f :{verb}, :value {value}}}\n")
@@ -10,7 +11,7 @@ fn edn(events: &[(u32, &str, &str, &str)]) -> String {
     events.iter().map(event).collect()
 }
 
-/// Operations that are done one after the other: what is asked, and what comes out.
+/// Formats sequential `(process, operation, argument, result)` tuples as EDN invoke/ok pairs.
 fn one_by_one(operations: &[(u32, &str, &str, &str)]) -> String {
     let both =
         |&(process, verb, asked, answer)| edn(&[(process, "invoke", verb, asked), (process, "ok", verb, answer)]);
@@ -37,14 +38,14 @@ fn micro_operations_are_no_values_of_a_register() {
         line(0, "write", json!([["w", "x", 1]]), 0, Some(1)) + &line(1, "read", json!([["r", "x", seen]]), 2, Some(3))
     };
     assert_eq!((plainly(&line(1)), plainly(&line(2))), (Verdict::Holds, Verdict::Violated));
-    // Some micro-operations and some plain values are no history of either.
+    // A history that mixes micro-operations and plain values fits neither model.
     let (code, _, err) = ferret(&(history("1") + &one_by_one(&[(2, "write", "5", "5")])), &[]);
-    assert!(code == 3 && err.contains("`write` is of --model register"), "{err}");
+    assert!(code == 3 && err.contains("`write` belongs to --model register"), "{err}");
 }
 
 #[test]
 fn a_lock_of_jepsens_has_no_owner() {
-    // Process 3 crashed while it took the lock, and goes on as 8.
+    // Process 3 crashed while acquiring the lock and continues as process 8.
     let renumbered = |again: &str| {
         edn(&[(3, "invoke", "acquire", "nil"), (3, "info", "acquire", "nil")])
             + &one_by_one(&[(8, "release", "nil", "nil"), (8, again, "nil", "nil")])
@@ -67,7 +68,7 @@ fn a_read_of_nil_says_nothing_unless_nil_is_a_value() {
     assert_eq!(plainly(&one_by_one(&[(0, "write", "1", "1"), (1, "read", "nil", "2")])), Verdict::Violated);
 }
 
-/// The same events as JSON, one on a line.
+/// Returns Jepsen events as JSON lines: a write of 1 and a concurrent read that returns `seen`.
 fn events(seen: u32) -> String {
     format!(
         r#"{{"process":0,"type":"invoke","f":"write","value":1,"time":10}}
@@ -96,7 +97,7 @@ fn events_as_json_are_those_of_edn() {
         (lines.replace("\"read\"", "\"raed\""), "did you mean `read`?"),
         (lines.replace("\"ok\"", "\"okay\""), "known here: invoke, ok, fail, info"),
         (lines.replace(",\"value\":1}", "}"), "an event has no \"value\""),
-        (lines.replacen("\"type\":\"ok\",", "\"type\":\"ok\",,", 1), "this is no JSON object"),
+        (lines.replacen("\"type\":\"ok\",", "\"type\":\"ok\",,", 1), "this is not a JSON object"),
         (array.replace(']', ""), "this is never closed"),
         (lines.replace("\"value\":1", "\"value\":18446744073709551617"), "as text"),
     ] {
@@ -116,12 +117,12 @@ fn the_text_of_jepsens_store_is_read() {
     assert_eq!(judge::detect(&history(1)), Format::JepsenText);
     assert_eq!((plainly(&history(1)), plainly(&history(2))), (Verdict::Holds, Verdict::Violated));
     let (code, _, err) = ferret(&(history(1) + "and so on\n"), &[]);
-    assert!(code == 3 && err.contains("this line is no event"), "{err}");
+    assert!(code == 3 && err.contains("this line is not an event"), "{err}");
 }
 
 #[test]
 fn operations_that_a_checker_prints_again_are_not_read_twice() {
-    // It prints invocations with what came out.
+    // A checker's report in the log repeats invocations with their results.
     let report =
         "Everything else was fine, but:\n0\t:invoke\t:read\tnil\n2\t:invoke\t:cas\t[4 2]\n2\t:ok\t:cas\t[4 2]\n";
     let (code, out, err) = ferret(&format!("{LOG}{report}"), &[]);
@@ -143,7 +144,7 @@ fn counters_and_sets_are_told_apart_by_what_is_read() {
     assert_eq!((model(&counter("5")), model(&counter("#{2 3}"))), ("counter".to_owned(), "set".to_owned()));
     let (_, out, _) = ferret(&counter("[3]"), &[]);
     assert!(out.replace("\n          ", " ").contains("of which this read lacks 2"), "{out}");
-    // An addition that nobody confirmed may have come, and may not.
+    // An add with an unknown outcome may or may not have taken effect.
     let unknown = |seen: &str| counter(seen).replacen(":type :ok, :f :add", ":type :info, :f :add", 1);
     for seen in ["5", "3", "[2 3]", "[3]"] {
         assert_eq!(plainly(&unknown(seen)), Verdict::Holds, "{seen}");
@@ -184,13 +185,14 @@ fn lists_that_transactions_append_to_are_judged() {
     }
     let (_, out, _) = ferret(&both("[[:r 5 [1]] [:r 6 [1]]]"), &[]);
     insta::assert_snapshot!(out);
-    // Twice the same value: nobody can tell which one was seen.
+    // If a value is appended twice, a read cannot be attributed to either append.
     let twice =
         one_by_one(&[txn(0, "[[:append 5 1]]", "[[:append 5 1]]"), txn(1, "[[:append 5 1]]", "[[:append 5 1]]")]);
     assert_eq!(plainly(&twice), Verdict::Undecided);
 }
 
-/// Forty clients that each write a value of their own, all at once, and read those of others.
+/// Returns a history of 40 concurrent writes of distinct values and 40 concurrent reads, followed by reads of `last`
+/// and 3.
 fn distinct_registers(last: u32) -> String {
     let mut history = String::new();
     for client in 0..40 {

@@ -16,14 +16,14 @@ use super::Diary;
 pub(super) struct Script {
     /// Accepts the connection and never answers.
     pub(super) silent: bool,
-    /// Hangs up as soon as it is dialled.
+    /// Closes each connection immediately after accepting it.
     pub(super) hangs_up: bool,
     pub(super) refuses_login: bool,
-    /// Hangs up instead of confirming the last of so many.
+    /// Closes the connection instead of confirming the publish with this number.
     pub(super) publishes_before_end: Option<usize>,
-    /// Confirms so many publishes with one `multiple` confirm; 0 is each on its own.
+    /// The number of publishes per `multiple` confirm. 0 confirms each publish separately.
     pub(super) confirms_together: usize,
-    /// Proposed, seconds.
+    /// The heartbeat interval that the broker proposes, in seconds.
     pub(super) heartbeat: u16,
 }
 
@@ -51,7 +51,7 @@ pub(super) async fn serve(platform: SimPlatform, script: Script, diary: Diary) {
     }
 }
 
-/// One connection.
+/// The broker's state for one client connection.
 struct Session {
     diary: Diary,
     platform: SimPlatform,
@@ -59,7 +59,7 @@ struct Session {
     stream: SimStream,
     received: Vec<u8>,
     publishes: usize,
-    /// The body size of the publish under way, once its header is in.
+    /// The body size of the current publish, once its content header has arrived.
     body_size: Option<u64>,
     body: Vec<u8>,
     /// The consumer's channel.
@@ -107,7 +107,7 @@ impl Session {
         self.diary.note(&self.platform, format!("broker: {event}"));
     }
 
-    /// Answers a method; `false` at the end of the connection.
+    /// Replies to a method. Returns `false` if the connection should close.
     async fn handle(&mut self, channel: u16, method: AMQPClass) -> bool {
         let answer = match method {
             AMQPClass::Connection(method) => match self.handle_connection(method).await {
@@ -152,7 +152,7 @@ impl Session {
         !ends
     }
 
-    /// The answer to a method of the connection class, if it has one.
+    /// Returns the reply to a connection-class method, if it needs one.
     async fn handle_connection(&mut self, method: connection::AMQPMethod) -> Option<connection::AMQPMethod> {
         Some(match method {
             connection::AMQPMethod::StartOk(_) if self.script.refuses_login => {
@@ -175,7 +175,7 @@ impl Session {
         })
     }
 
-    /// When the body is complete: confirms the publish and delivers the message. `false` at the end of the connection.
+    /// Confirms and delivers the message once its body is complete. Returns `false` if the connection should close.
     async fn finish_publish(&mut self, channel: u16) -> bool {
         if self.body_size != Some(self.body.len() as u64) {
             return true;
@@ -222,7 +222,7 @@ impl Session {
 
     async fn send(&mut self, frame: AMQPFrame) {
         let bytes = gen_frame(&frame)(WriteContext::from(Vec::new())).unwrap().into_inner().0;
-        // A client that is gone is noticed by the next read.
+        // Ignore write errors: the next read detects the disconnect.
         let _client_is_gone = self.stream.write_all(&bytes).await;
     }
 

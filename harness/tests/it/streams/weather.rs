@@ -1,4 +1,4 @@
-//! Links that are slow, narrow or lossy, as streams feel them.
+//! Tests how link impairments (latency, reordering, bandwidth limits) affect TCP streams.
 
 use super::*;
 

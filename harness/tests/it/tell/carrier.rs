@@ -1,4 +1,4 @@
-//! Which entry of the log carried a message, as `explain` tells it: the one that did, or what can be known.
+//! Tests how `ferret explain` finds the log entry that holds a message, and how it reports an uncertain match.
 
 use super::*;
 
@@ -6,7 +6,7 @@ use super::*;
 fn a_message_is_not_said_to_be_in_an_entry_whose_message_was_another() {
     let told = |received: bool, agreed: bool| {
         let mut tape = Tape::new();
-        // The first publish is dropped, and confirmed all the same; the entry is the second's.
+        // The first publish is dropped but still confirmed. The log entry holds the second publish.
         tape.begin().publish(1_000, 1).publish(1_001, 2).appended(1_002, 1, 1, 1).given(1_010, 1);
         tape.confirmed(1_012, 1).confirmed(1_012, 2).given(1_013, 2);
         tape.node(1_013, 2, Observation::Delivered { group: GROUP, message: 1, channel: 4, count: 0, tag: 1 });
@@ -22,7 +22,7 @@ fn a_message_is_not_said_to_be_in_an_entry_whose_message_was_another() {
         ["pub-1/1", "pub-1/2"].map(|name| runs.call("explain", &["run-1"], &["--message", name]).1.replace('\n', " "))
     };
     let [dropped, carried] = told(true, true);
-    assert!(dropped.contains("no entry of the log of orders gave it a number"), "{dropped}");
+    assert!(dropped.contains("no entry of the log of orders enqueued it"), "{dropped}");
     assert!(!dropped.contains("Entry 1") && !dropped.contains("entry 1 on each node"), "{dropped}");
     assert!(carried.contains("Entry 1 of the log of orders, which n1 led, carried it as message 1"), "{carried}");
     for (received, agreed) in [(false, true), (true, false)] {
@@ -34,7 +34,7 @@ fn a_message_is_not_said_to_be_in_an_entry_whose_message_was_another() {
 #[test]
 fn a_lost_entry_and_the_one_that_took_its_place_are_two() {
     let mut tape = Tape::new();
-    // n1 confirms what only its memory holds; the next leader puts the second message in that place.
+    // n1 confirms the first message before its fsync. The next leader writes the second message at the same index.
     tape.begin().publish(1_000, 1).appended(1_002, 1, 1, 1).confirmed(1_003, 1);
     tape.node(2_000, 3, Observation::BecameLeader { group: GROUP, term: Term(2) });
     tape.publish(2_005, 2).appended(2_010, 3, 1, 2).appended(2_020, 1, 1, 2).applied(2_030, 2, 1, 2);

@@ -1,4 +1,4 @@
-//! What `export` does with the files of a run, and `judge` with what it exports.
+//! Tests how `ferret export` treats a run's files, and that `ferret judge` accepts the exported history.
 
 use super::*;
 
@@ -11,14 +11,14 @@ fn an_export_writes_over_nothing_that_a_run_left() {
     {
         let before = fs::read(place(file)).expect("the run left it");
         let (code, told) = runs.call("export", &["run-1"], &["--format", "events", "--out", &place(file)]);
-        let why = format!("ferret: DIR/{file} is what a run left, or its scenario: name another file\n");
+        let why = format!("ferret: DIR/{file} is a result file or the scenario of a run: name another file\n");
         assert_eq!((code, told), (exit::USAGE, why));
         assert_eq!(fs::read(place(file)).expect("it is still there"), before, "{file}");
     }
     fs::hard_link(place("run-1/told/seed-1/run.json"), place("second")).expect("a link is made");
     let before = fs::read(place("second")).expect("the run left it");
     let (code, told) = runs.call("export", &["run-1"], &["--format", "events", "--out", &place("second")]);
-    assert!(code == exit::USAGE && told.contains("DIR/second is one of 2 names of a file"), "{told}");
+    assert!(code == exit::USAGE && told.contains("DIR/second is one of 2 hard links to a file"), "{told}");
     assert_eq!(fs::read(place("second")).expect("it is still there"), before);
     let (code, _) = runs.call("export", &["told.toml"], &["--format", "events", "--out", &place("told.toml")]);
     assert_eq!((code, fs::read_to_string(place("told.toml")).expect("it is there").as_str()), (exit::USAGE, SCENARIO));

@@ -1,4 +1,4 @@
-//! The runtime that lapin runs on: its tasks and timers live on the simulated host.
+//! An async runtime for lapin that runs its tasks and timers on the simulated host.
 
 use std::{
     fmt, future, io,
@@ -20,13 +20,14 @@ use warren_platform::Platform;
 
 use super::{link::Link, thread::Socket, watch::watched};
 
-/// What lapin asks of its runtime, on its way to the simulated host: the kit itself must be `Send`, a platform is not.
+/// A spawn or sleep request from lapin to the simulated host. It goes through a channel because the runtime must be
+/// `Send` and the platform is not.
 pub(super) enum Request {
     Spawn(Pin<Box<dyn Future<Output = ()> + Send>>),
     Sleep(Duration, oneshot::Sender<()>),
 }
 
-/// Runs lapin's tasks and timers on `platform`, until lapin has let go of its runtime.
+/// Runs lapin's tasks and timers on `platform` until lapin drops its runtime.
 pub(super) async fn serve<P: Platform>(platform: P, link: Arc<Link>, mut requests: mpsc::UnboundedReceiver<Request>) {
     while let Some(request) = requests.recv().await {
         match request {
@@ -41,7 +42,7 @@ pub(super) async fn serve<P: Platform>(platform: P, link: Arc<Link>, mut request
     }
 }
 
-/// Tells `done` when `sleep` is over, unless nobody waits any more.
+/// Signals `done` when `sleep` completes. Returns early if the receiver is dropped.
 async fn ring(sleep: impl Future<Output = ()>, mut done: oneshot::Sender<()>) {
     tokio::select! {
         biased;
@@ -51,7 +52,7 @@ async fn ring(sleep: impl Future<Output = ()>, mut done: oneshot::Sender<()>) {
     let _nobody_waits = done.send(());
 }
 
-/// See the [module](self).
+/// The runtime given to lapin. It forwards spawns and sleeps to the simulated host.
 #[derive(Clone)]
 pub(super) struct Kit {
     requests: mpsc::UnboundedSender<Request>,
@@ -66,7 +67,7 @@ impl Kit {
 
 impl fmt::Debug for Kit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Kit")
+        f.write_str("SimRuntime")
     }
 }
 
@@ -75,11 +76,12 @@ impl RuntimeKit for Kit {}
 impl Executor for Kit {
     type Task<T: Send + 'static> = Spawned<T>;
 
-    /// lapin blocks on two futures only, both on its I/O thread: our connect and our close. Neither ever waits.
+    /// Polls `f` once. lapin blocks only on our connect and close futures, both on its I/O thread, and neither ever
+    /// returns `Pending`.
     fn block_on<T, F: Future<Output = T>>(&self, f: F) -> T {
         match pin!(f).poll(&mut Context::from_waker(std::task::Waker::noop())) {
             Poll::Ready(output) => output,
-            Poll::Pending => panic!("lapin blocks on a future that has to wait: the lock-step does not provide for it"),
+            Poll::Pending => panic!("lapin blocked on a pending future, which the simulation does not support"),
         }
     }
 
@@ -88,13 +90,13 @@ impl Executor for Kit {
         let task = async move {
             let _nobody_waits = done.send(f.await);
         };
-        // After the host is gone the task is dropped unrun, as all others were.
+        // If the host has shut down, the task is dropped without running, like the host's other tasks.
         let _host_is_gone = self.requests.send(Request::Spawn(Box::pin(task)));
         Spawned { output }.into()
     }
 
     fn spawn_blocking<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(&self, _f: F) -> Task<Self::Task<T>> {
-        panic!("lapin asks for a blocking thread: the lock-step has none (a name lookup? connect by `connect` only)")
+        panic!("lapin called `spawn_blocking` (for a DNS lookup?), which is not simulated: use `connect`")
     }
 }
 
@@ -128,7 +130,7 @@ fn no_sockets() -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, "no real sockets in a simulation: connect through the platform")
 }
 
-/// A task of lapin's on the simulated host.
+/// The join handle of a lapin task that runs on the simulated host.
 pub(super) struct Spawned<T> {
     output: oneshot::Receiver<T>,
 }
@@ -143,7 +145,7 @@ impl<T: Send + 'static> Future for Spawned<T> {
     }
 }
 
-/// A timer of lapin's, in virtual time.
+/// A lapin timer in virtual time.
 pub(super) struct Sleep {
     rings: oneshot::Receiver<()>,
 }
@@ -156,7 +158,7 @@ impl Future for Sleep {
     }
 }
 
-/// What was dropped with its host never completes.
+/// Maps a closed channel to `Pending`, so that a task or timer dropped with its host never completes.
 fn unless_gone<T>(answer: Poll<Result<T, oneshot::error::RecvError>>) -> Poll<T> {
     match answer {
         Poll::Ready(Ok(output)) => Poll::Ready(output),
@@ -164,13 +166,13 @@ fn unless_gone<T>(answer: Poll<Result<T, oneshot::error::RecvError>>) -> Poll<T>
     }
 }
 
-/// An interval timer, which lapin has no use for.
+/// A placeholder interval timer that panics if polled. lapin does not use intervals.
 struct NoInterval;
 
 impl Stream for NoInterval {
     type Item = Instant;
 
     fn poll_next(self: Pin<&mut Self>, _cx: &mut Context<'_>) -> Poll<Option<Instant>> {
-        panic!("lapin waits for an interval timer: the lock-step has none")
+        panic!("lapin polled an interval timer, which the simulation does not support")
     }
 }

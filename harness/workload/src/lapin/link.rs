@@ -1,7 +1,7 @@
-//! What the two threads share: a byte pipe in each direction, and the marks that they leave each other.
+//! The state shared by the simulation thread and lapin's I/O thread: a byte buffer in each direction, and status flags.
 //!
-//! The lock is never contended, because one of the two threads is always blocked; it is there because the compiler
-//! cannot know.
+//! The lock is never contended, because one of the two threads is always blocked. It exists only to make the type
+//! `Sync`.
 
 use std::{
     io,
@@ -12,7 +12,7 @@ use std::{
 
 use bytes::{Buf, BytesMut};
 
-/// How many bytes each direction holds before its writer has to wait: a socket buffer of usual size.
+/// The buffer size of each direction in bytes, similar to a typical socket buffer.
 const CAPACITY: usize = 64 * 1024;
 
 #[derive(Default)]
@@ -26,17 +26,17 @@ struct State {
     inbound_end: Option<End>,
     outbound: BytesMut,
     outbound_error: Option<ErrorKind>,
-    /// lapin wanted to write and found no room.
+    /// Whether a write by lapin found the outbound buffer full.
     writer_waits: bool,
     /// lapin read or wrote something in its latest turn.
     moved: bool,
-    /// Whoever holds the connection wants it gone at once, without a close.
+    /// Whether the connection's owner requested an immediate disconnect without a close handshake.
     aborted: bool,
-    /// The pump is gone or going: every further call of lapin's fails, and no turn is given back any more.
+    /// Set when the pump is dropped. All further I/O by lapin fails, and its thread keeps the turn until it exits.
     severed: bool,
     /// lapin's thread unwound from a panic.
     panicked: bool,
-    /// Something on the simulation's side may have given lapin work.
+    /// Whether the simulation thread may have queued work for lapin.
     nudged: bool,
     pump: Option<Waker>,
 }
@@ -65,14 +65,14 @@ impl Link {
     }
 }
 
-/// Called on the simulation's thread, by whoever uses the connection.
+/// Called on the simulation thread by users of the connection.
 impl Link {
-    /// Says that lapin may have something to do.
+    /// Notifies the pump that lapin may have work to do.
     pub(super) fn nudge(&self) {
         self.wake_pump(|state| state.nudged = true);
     }
 
-    /// Asks the pump to cut the connection without a close.
+    /// Makes the pump drop the connection without a close handshake.
     pub(super) fn abort(&self) {
         self.wake_pump(|state| state.aborted = true);
     }
@@ -80,7 +80,8 @@ impl Link {
 
 /// Called on the simulation's thread, by the pump.
 impl Link {
-    /// Whether somebody nudged since the last call. Otherwise the next nudge or abort wakes the caller.
+    /// Returns whether there was a notification since the last call, or an abort. Registers the caller's waker for the
+    /// next one.
     pub(super) fn take_nudge(&self, cx: &Context<'_>) -> bool {
         let mut state = self.state();
         state.pump = Some(cx.waker().clone());
@@ -104,7 +105,7 @@ impl Link {
         std::mem::take(&mut self.state().moved)
     }
 
-    /// How many bytes the inbound direction can still take.
+    /// Returns the free space in the inbound buffer, in bytes.
     pub(super) fn inbound_room(&self) -> usize {
         CAPACITY.saturating_sub(self.state().inbound.len())
     }
@@ -117,7 +118,7 @@ impl Link {
         self.state().inbound_end = Some(end);
     }
 
-    /// Everything that lapin has written since the last call; and whether it has been waiting for the room.
+    /// Takes the bytes that lapin has written. Also returns whether lapin was waiting for buffer space.
     pub(super) fn take_outbound(&self) -> (BytesMut, bool) {
         let mut state = self.state();
         let bytes = state.outbound.split();
@@ -182,7 +183,7 @@ impl Link {
         Poll::Ready(Ok(len))
     }
 
-    /// Whether what was written can still leave.
+    /// Returns an error if written data can no longer be sent.
     pub(super) fn flush(&self) -> io::Result<()> {
         self.state().writable().map_err(io::Error::from)
     }

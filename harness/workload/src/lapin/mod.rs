@@ -1,47 +1,46 @@
-//! The unmodified `lapin` crate inside the simulation, in lock-step with its simulated host.
+//! Runs the unmodified `lapin` crate inside the simulation, in lock-step with its simulated host.
 //!
-//! lapin runs its I/O loop on an operating-system thread of its own. A free-running thread would make every run
-//! different. Here it never runs freely: at any time exactly one of the two threads runs, and they take turns at
-//! points that depend on the simulation alone. So whatever lapin does is a function of the simulation.
+//! lapin runs its I/O loop on its own OS thread, which would make runs nondeterministic. Here exactly one of the two
+//! threads runs at any time, and they take turns at points that depend only on the simulation.
 //!
 //! ```text
-//! simulation's thread                                     lapin's I/O thread
-//!   application ── lapin's API ──▶ (lapin's own queues) ──────▶ loop: write, read, handle frames
-//!   kit: lapin's tasks and timers on the platform               │ socket: waits for its turn
-//!   pump: stream ◀──bytes──▶ link ◀───────────bytes─────────────┘
-//!         grants a turn, and blocks until it is given back
+//! simulation thread                                       lapin's I/O thread
+//! application ── lapin's API ──▶ (lapin's own queues) ──────▶ loop: write, read, handle frames
+//! runtime: lapin's tasks and timers on the platform           │ socket: waits for its turn
+//! pump: stream ◀──bytes──▶ pipe ◀───────────bytes─────────────┘
+//! (the pump grants a turn and blocks until it ends)
 //! ```
 //!
-//! - The stream stays on the simulation's thread. The `pump`, a task of the host, moves bytes between it and the
-//!   `link`, a pipe in memory, and grants turns. lapin's thread finds a `socket` over the link and gives its turn
-//!   back when it has read, handled and written all there is. All wake-ups of tasks that lapin causes happen
-//!   while the simulation is blocked in the pump, in one order.
-//! - lapin's tasks and timers go through our runtime `kit` to [`Platform::spawn`] and [`Platform::sleep`].
-//! - A turn is granted when bytes arrived, when there is room again for those that did not fit, and when lapin's tasks
-//!   or a [watched](Connection::watch) future ran. lapin's queues cannot be observed, so calls that nobody announces
-//!   are found by asking: after each turn that moved bytes, and every [`Options::poll_every`].
-//! - The thread ends when lapin's loop ends (close, error, end of stream), when the connection is
-//!   [aborted](Connection::abort), when [`connect`] is cancelled, or when the host's tasks are dropped; the pump's
-//!   destructor waits for it. The simulation hears of the end from the destructor of a thread-local, after
-//!   all of lapin's code has run; the operating system may list the thread for some microseconds more.
+//! - The stream stays on the simulation thread. The `pump` task moves bytes between the stream and an in-memory `pipe`,
+//!   and grants turns. lapin's thread uses a `socket` backed by the pipe, and ends its turn when it has nothing left to
+//!   read, handle or write. lapin wakes tasks only while the simulation is blocked in the pump, so their order is
+//!   deterministic.
+//! - Our `runtime` forwards lapin's tasks and timers to [`Platform::spawn`] and [`Platform::sleep`].
+//! - The pump grants a turn when bytes arrive, when a blocked write can continue, and after a lapin task or a
+//!   [watched](Connection::watch) future has run. lapin's queues cannot be observed, so unwatched calls are found by
+//!   polling: after each turn that moved bytes, and every [`Options::poll_every`].
+//! - The thread exits when lapin's loop ends (close, error, end of stream), the connection is
+//!   [aborted](Connection::abort), [`connect`] is cancelled, or the host's tasks are dropped. The pump's destructor
+//!   waits for the exit. A thread-local destructor signals it after all lapin code has run. The OS may list the thread
+//!   for a few more microseconds.
 //!
-//! # Chance and time in lapin 4.12
-//! lapin's thread joins the [simulation](ferret_sim::entropy) of the thread that connects: its chance, its clocks.
-//! - `RandomState`: the maps of channels, expected replies, consumers and pending confirms. A confirm with `multiple`,
-//!   a lost connection and a recovery walk them in the order of their keys' hashes. Keys are drawn on the
-//!   simulation's thread and (after `multiple` with tag 0) on lapin's.
-//! - `Instant`: only the heartbeat, which notes on lapin's thread when it last read and wrote, and compares on the
-//!   simulation's.
-//! - Sleeps: the heartbeat's and the secret refresh's go through the kit. The one real sleep, before a reconnection,
-//!   belongs to automatic recovery, which is off; a second connect by one connection is refused.
-//! - `backon` draws no jitter unless asked; nothing else draws chance.
+//! # Randomness and time in lapin 4.12
+//! lapin's thread uses the clocks and randomness of the connecting thread's [simulation](crate::sim::entropy).
+//! - `RandomState` is used in the maps of channels, expected replies, consumers and pending confirms. A confirm with
+//!   `multiple`, a lost connection and a recovery iterate over them in hash order. Hash keys are generated on the
+//!   simulation thread and, after `multiple` with tag 0, on lapin's thread.
+//! - `Instant` is used only for heartbeats. lapin's thread records the last read and write, and the simulation thread
+//!   compares the times.
+//! - The heartbeat and secret refresh timers use our runtime. The only real sleep precedes a reconnect in automatic
+//!   recovery, which is disabled. A second connect on one connection is refused.
+//! - `backon` adds no jitter by default. Nothing else uses randomness.
 //!
-//! # What is not modelled
-//! - Time that the client's processor takes: a turn takes no virtual time. A slow client is a slow application.
-//! - The race between the application and lapin's thread within one process: each turn runs until nothing is left.
-//! - Automatic recovery, TLS, name lookup, `Connection::run` (it would wait for a thread that waits for its caller).
-//! - A frame larger than lapin's receive buffer (32 times the frame size) stops its loop for ever, here as in reality;
-//!   here the run fails after [`Options::patience`].
+//! # Not modelled
+//! - The client's CPU time: a turn takes no virtual time. To model a slow client, slow down the application.
+//! - Races between the application and lapin's thread: each turn runs until lapin is idle.
+//! - Automatic recovery, TLS, name lookup and `Connection::run` (which would deadlock).
+//! - A frame larger than lapin's receive buffer (32 times the frame size) hangs lapin's loop, as in production. The run
+//!   then fails after [`Options::patience`].
 
 mod kit;
 mod link;
@@ -62,23 +61,24 @@ use warren_platform::Platform;
 
 use self::{kit::Kit, link::Link, pump::Pump, thread::Entrance, watch::watched};
 
-/// How to connect.
+/// Options for a simulated lapin connection.
 #[derive(Clone)]
 pub struct Options {
-    /// Virtual host, user, password, and in its query heartbeat, frame and channel limits. Host and port are not used:
-    /// the stream is already connected. By default user `guest`, virtual host `/`, what the server proposes.
+    /// The virtual host and credentials, with the heartbeat, frame and channel limits in the query. Host and port are
+    /// ignored because the stream is already connected. The defaults are user `guest`, virtual host `/` and the
+    /// server's limits.
     ///
-    /// lapin holds two buffers of 32 frames per connection: 8 MiB at the usual frame size of 128 KiB. Many clients
-    /// fit better with `frame_max=8192`.
+    /// lapin allocates two buffers of 32 frames per connection, which is 8 MiB at the usual frame size of 128 KiB. Use
+    /// `frame_max=8192` to save memory with many clients.
     pub uri: AMQPUri,
     /// The connection's name, as the broker's management shows it.
     pub name: Option<String>,
-    /// How often (virtual time) lapin is asked whether it has something to do when nothing hints at it: the longest
-    /// that a call of lapin's API outside [`Connection::watch`] waits before it is sent.
+    /// How often an idle lapin thread is polled for work, in virtual time. This is the longest delay of a lapin call
+    /// made outside [`Connection::watch`].
     ///
-    /// `None` is a promise that every such call is watched: about half as many turns per message, and none while the
-    /// connection is idle. A call that breaks the promise waits until something else wakes lapin, perhaps for ever.
-    /// Dropping lapin's objects is no call.
+    /// `None` disables polling, which roughly halves the turns per message and needs none while idle. Every lapin call
+    /// must then be watched. An unwatched call waits until something else wakes lapin, possibly forever. Dropping a
+    /// lapin object does not count as a call.
     pub poll_every: Option<Duration>,
     /// How long (real time) lapin may keep a turn before the run fails.
     pub patience: Duration,
@@ -104,10 +104,10 @@ impl fmt::Debug for Options {
     }
 }
 
-/// Connects lapin over `stream`, in lock-step with the caller's simulated host. Cancelling it cuts the stream.
+/// Connects lapin over `stream`, in lock-step with the caller's simulated host. Cancelling the future drops the stream.
 ///
 /// # Errors
-/// Whatever lapin makes of the handshake; an I/O error also when the process is out of threads.
+/// lapin's handshake errors, or an I/O error if no thread can be started.
 pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Options) -> Result<Connection> {
     let Options { uri, name, poll_every, patience, on_thread } = options;
     let mut properties = ConnectionProperties::default();
@@ -122,7 +122,7 @@ pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Opti
     let enter = async move |_uri, _runtime| Ok(AsyncTcpStream::Plain(entrance.enter()?));
     let mut handshake = pin!(::lapin::Connection::connector(uri, Runtime::new(kit), enter, properties));
 
-    // The first poll starts the thread, which waits in its entrance. Turns can be granted from then on, not before.
+    // The first poll starts lapin's thread, which then waits for its first turn. The pump must not start earlier.
     let first = std::future::poll_fn(|cx| Poll::Ready(handshake.as_mut().poll(cx))).await;
     let pump = Pump::new(platform.clone(), link.clone(), grants, stream, poll_every);
     platform.spawn("lapin-pump", pump.run());
@@ -136,7 +136,7 @@ pub async fn connect<P: Platform>(platform: &P, stream: P::Stream, options: Opti
     Ok(Connection { inner: connected?, link })
 }
 
-/// Cuts the connection unless it was disarmed.
+/// Aborts the connection on drop, unless the field has been set to `None`.
 struct AbortOnDrop(Option<Arc<Link>>);
 
 impl Drop for AbortOnDrop {
@@ -147,23 +147,23 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// A connection of lapin's in lock-step: use it as the [`::lapin::Connection`] that it derefs to.
+/// A lapin connection that runs in lock-step with the simulation. Dereferences to [`::lapin::Connection`].
 ///
-/// Dropping it together with its channels closes it, as with lapin itself.
+/// As with plain lapin, dropping it and all its channels closes the connection.
 pub struct Connection {
     inner: ::lapin::Connection,
     link: Arc<Link>,
 }
 
 impl Connection {
-    /// Runs `future` and grants lapin a turn after each of its steps, so that what it asked of lapin's API is sent
-    /// without delay. Wrap one call of lapin's, or a whole client.
+    /// Runs `future` and lets lapin's I/O thread run after each poll, so that lapin calls are sent without delay.
+    /// `future` can be a single call or a whole client.
     pub fn watch<F: Future>(&self, future: F) -> impl Future<Output = F::Output> + use<F> {
         watched(self.link.clone(), future)
     }
 
-    /// Cuts the connection: no close is sent, what was not yet sent is lost, and lapin's thread ends as soon as the
-    /// host runs. What a crashed client does.
+    /// Drops the connection like a crashed client: no close is sent, and unsent data is lost. lapin's thread exits when
+    /// the host next runs.
     pub fn abort(&self) {
         self.link.abort();
     }

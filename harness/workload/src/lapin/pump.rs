@@ -1,4 +1,5 @@
-//! The simulation's side: moves bytes between the real stream and the link, and grants lapin its turns.
+//! The simulation thread's side of a lapin connection. It moves bytes between the stream and the pipe, and grants turns
+//! to lapin's thread.
 
 use std::{
     io::ErrorKind,
@@ -17,14 +18,14 @@ use super::{
     turn::{Grants, Outcome},
 };
 
-/// How often whoever is ready goes first before a turn is granted. An ack passes through two tasks of lapin's before it
-/// becomes a frame; a turn in between would be in vain, and costs far more than a yield.
+/// How often the pump yields to other tasks before it grants a turn. An ack passes through two lapin tasks before it
+/// becomes a frame. An earlier turn would be wasted, and costs far more than a yield.
 const YIELDS_BEFORE_GRANT: usize = 2;
 
-/// How much one read of the stream may yield.
+/// The maximum number of bytes per read from the stream.
 const READ_SIZE: usize = 16 * 1024;
 
-/// Grants turns for as long as lapin's thread lives. Dropping it, whenever that is, ends the thread before it returns.
+/// Moves bytes for lapin's I/O thread and grants it turns. Dropping the pump stops the thread and waits for it to exit.
 pub(super) struct Pump<P: Platform> {
     platform: P,
     link: Arc<Link>,
@@ -33,9 +34,9 @@ pub(super) struct Pump<P: Platform> {
     stream: P::Stream,
     /// The stream may still yield bytes.
     readable: bool,
-    /// Taken from lapin, not yet taken by the stream.
+    /// Bytes that lapin has written and the stream has not accepted yet.
     unsent: BytesMut,
-    /// Taken by the stream, perhaps not yet on its way.
+    /// Whether bytes were written to the stream since the last flush.
     unflushed: bool,
 }
 
@@ -52,7 +53,7 @@ impl<P: Platform> Pump<P> {
         Self { platform, link, thread, poll_every, stream, readable: true, unsent, unflushed: false }
     }
 
-    /// Runs until lapin's thread has ended and what it wrote is sent, or the connection is aborted.
+    /// Runs until lapin's thread has exited and its output is sent, or until the connection is aborted.
     pub(super) async fn run(mut self) {
         while !self.link.aborted() {
             self.thread.grant();
@@ -60,7 +61,7 @@ impl<P: Platform> Pump<P> {
                 self.send_rest().await;
                 return;
             }
-            // Whoever lapin woke runs before lapin does again: they may have more for it.
+            // Let the tasks that lapin woke run first, because they may queue more work for lapin.
             tokio::task::yield_now().await;
             self.reason_to_grant().await;
             for _ in 0..YIELDS_BEFORE_GRANT {
@@ -73,7 +74,7 @@ impl<P: Platform> Pump<P> {
     async fn reason_to_grant(&mut self) {
         let asked_later = self.poll_every.map(|duration| self.platform.sleep(duration));
         let mut asked_later = pin!(asked_later);
-        // What lapin moved may have made somebody call it, without telling us.
+        // If lapin transferred data, the application may have reacted with an unwatched call.
         let mut reason = self.poll_every.is_some() && self.link.take_moved();
         std::future::poll_fn(|cx| {
             reason |= self.link.take_nudge(cx);
@@ -87,7 +88,7 @@ impl<P: Platform> Pump<P> {
         .await;
     }
 
-    /// Moves what the stream has to lapin. Whether there was anything.
+    /// Moves incoming data from the stream to lapin. Returns whether data arrived or the stream ended.
     fn receive(&mut self, cx: &mut Context<'_>) -> bool {
         let mut moved = false;
         while self.readable {
@@ -115,8 +116,8 @@ impl<P: Platform> Pump<P> {
         moved
     }
 
-    /// Moves what lapin has written to the stream. Whether lapin should know: it waited for the room, or the stream
-    /// failed.
+    /// Moves lapin's output to the stream. Returns whether lapin needs a turn, because it was waiting for buffer space
+    /// or the stream failed.
     fn send(&mut self, cx: &mut Context<'_>) -> bool {
         let mut made_room = false;
         loop {
@@ -138,7 +139,7 @@ impl<P: Platform> Pump<P> {
         }
     }
 
-    /// One write, or one flush when all is written.
+    /// Writes to the stream once, or flushes it if no bytes are left.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ErrorKind>> {
         if self.unsent.is_empty() {
             if self.unflushed {
@@ -156,7 +157,7 @@ impl<P: Platform> Pump<P> {
         Poll::Ready(Ok(()))
     }
 
-    /// What an operating system does with a socket that its process has closed: sends what was written, then the end.
+    /// Sends the remaining data and shuts the stream down, as the OS does for a closed socket.
     async fn send_rest(mut self) {
         std::future::poll_fn(|cx| {
             self.send(cx);
@@ -169,7 +170,7 @@ impl<P: Platform> Pump<P> {
     }
 }
 
-/// lapin's thread, as the simulation sees it: runs while it has a turn, and ends with this.
+/// A handle to lapin's I/O thread, which runs only during a granted turn. Dropping the handle stops the thread.
 struct LapinThread {
     link: Arc<Link>,
     grants: Grants,
@@ -177,10 +178,10 @@ struct LapinThread {
 }
 
 impl LapinThread {
-    /// Lets lapin do all that it can do now.
+    /// Runs lapin's thread until it is idle.
     ///
     /// # Panics
-    /// When lapin's thread panicked, or does not come back: both fail the run.
+    /// If lapin's thread panicked or timed out. Both fail the run.
     fn grant(&mut self) {
         match self.grants.grant() {
             Outcome::Returned => {}
@@ -191,7 +192,7 @@ impl LapinThread {
             Outcome::Hung => {
                 self.ended = true;
                 let patience = self.grants.patience();
-                panic!("lapin's I/O thread kept its turn for {patience:?} of real time: it waits where it should not");
+                panic!("lapin's I/O thread kept its turn for {patience:?} of real time: it is blocked or looping");
             }
         }
     }
@@ -202,7 +203,7 @@ impl Drop for LapinThread {
         if self.ended {
             return;
         }
-        // With the link severed lapin's every call fails, and no turn is given back before the thread is gone.
+        // Once the pipe is severed, all of lapin's I/O fails, and the next turn lasts until the thread exits.
         self.link.sever();
         let outcome = self.grants.grant();
         // A second panic while unwinding would hide the first.

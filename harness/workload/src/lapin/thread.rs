@@ -1,4 +1,4 @@
-//! lapin's side: what its I/O thread finds where it expects a socket.
+//! The socket that lapin's I/O thread uses in place of a TCP stream.
 
 use std::{
     cell::RefCell,
@@ -17,19 +17,19 @@ use futures_io::{AsyncRead, AsyncWrite};
 
 use super::{link::Link, turn::Turns};
 
-/// Runs first on lapin's thread.
+/// A callback that runs when lapin's I/O thread starts.
 pub type OnThread = dyn Fn() + Send + Sync;
 
 thread_local! {
-    /// The thread's end of the exchange of turns. Thread-local, so that the operating system drops it after all of
-    /// lapin's own code on this thread has run: that is how the simulation learns that the thread has ended.
+    /// This thread's handle for taking turns. As a thread-local, it is dropped after all lapin code on the thread has
+    /// run, which signals the thread's exit to the simulation.
     static TURNS: RefCell<Option<Turns>> = const { RefCell::new(None) };
 
     /// Keeps the thread in the simulation.
     static ENTERED: RefCell<Option<Entered>> = const { RefCell::new(None) };
 }
 
-/// Where lapin's I/O thread comes in: hands it its socket, once.
+/// Attaches lapin's I/O thread to the simulation and provides its socket. It can be used only once.
 pub(super) struct Entrance {
     turns: Mutex<Option<Turns>>,
     link: Arc<Link>,
@@ -38,15 +38,15 @@ pub(super) struct Entrance {
 }
 
 impl Entrance {
-    /// lapin's thread is to join the simulation of the calling one.
+    /// Creates a connector that makes lapin's thread join the calling thread's simulation.
     pub(super) fn new(turns: Turns, link: Arc<Link>, on_thread: Option<Arc<OnThread>>) -> Self {
         Self { turns: Mutex::new(Some(turns)), link, simulation: entropy::ticket(), on_thread }
     }
 
-    /// Blocks until the first turn is granted.
+    /// Blocks until the first turn is granted, then returns the socket.
     ///
     /// # Errors
-    /// On the second call: lapin would have slept in real time before it.
+    /// Fails on a second call. Reconnecting is unsupported because lapin sleeps in real time before it.
     pub(super) fn enter(&self) -> io::Result<Socket> {
         let turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(mut turns) = turns else {
@@ -55,7 +55,7 @@ impl Entrance {
         turns.take();
         TURNS.set(Some(turns));
         let socket = Socket { link: self.link.clone(), idle: false };
-        // Nothing of lapin's has drawn chance or read the clock on this thread so far.
+        // lapin has not used randomness or the clock on this thread yet.
         ENTERED.set(self.simulation.clone().map(Ticket::enter));
         if let Some(on_thread) = &self.on_thread {
             on_thread();
@@ -64,12 +64,11 @@ impl Entrance {
     }
 }
 
-/// What lapin takes for its TCP stream. Gives the turn back when lapin has nothing left to do.
+/// The replacement for lapin's TCP stream. It yields to the simulation when lapin is idle.
 ///
-/// lapin's loop would go to sleep on a channel of its own once its socket neither reads nor writes. It must not: the
-/// only place where it may wait is here. So each "not now" wakes the loop at once, it comes round again, and what
-/// makes it wait is the second read in a row that finds nothing: by then, whatever the first turn brought has been
-/// read, handled and answered.
+/// lapin's loop normally sleeps on an internal channel when its socket is not ready, but here it may block only inside
+/// this socket. Every `Pending` result therefore wakes the loop immediately. The socket blocks on the second
+/// consecutive empty read, by which time lapin has handled and answered all input.
 pub(super) struct Socket {
     link: Arc<Link>,
     /// The latest read found nothing.
@@ -78,7 +77,7 @@ pub(super) struct Socket {
 
 impl Socket {
     fn give_turn_back(&self) {
-        // A severed link ends in this very turn.
+        // Once the pipe is severed, the thread must exit within the current turn.
         if self.link.severed() {
             return;
         }
@@ -93,8 +92,7 @@ impl AsyncRead for Socket {
         if self.idle && !self.link.has_inbound() {
             self.give_turn_back();
         }
-        // The end of the stream counts as nothing too: lapin keeps reading it while it waits for the simulation's
-        // thread to act on it.
+        // End of stream also counts as idle, because lapin keeps reading until the simulation thread reacts to it.
         self.idle = !self.link.has_inbound();
         let read = self.link.read(buf);
         if read.is_pending() {

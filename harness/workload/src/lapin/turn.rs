@@ -1,8 +1,8 @@
-//! Whose turn it is: the simulation's thread or lapin's.
+//! Passes control between the simulation thread and lapin's I/O thread.
 //!
-//! The simulation grants a turn and blocks until it gets it back; the other thread blocks until it is granted one. The
-//! simulation's wait has no timeout of its own, because a timed wait asks the clock for a deadline, and on the
-//! simulation's thread the clock is virtual. A watchdog, one thread for the whole process, counts real time instead.
+//! The simulation grants a turn and blocks until the turn ends. lapin's thread blocks until it is granted a turn. The
+//! simulation thread cannot use a timed wait, because its clock is virtual. A single watchdog thread per process
+//! enforces the timeout in real time instead.
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
@@ -10,25 +10,25 @@ use std::{
     time::Duration,
 };
 
-/// How often the watchdog looks: the resolution of the patience.
+/// How often the watchdog checks for hung turns. This is the resolution of the timeout.
 const WATCH_EVERY: Duration = Duration::from_millis(100);
 
-/// The two ends of a new exchange of turns. A turn that is not given back within `patience` (real time, rounded up to
-/// the watchdog's resolution) counts as hung.
+/// Creates the two handles with which the threads take turns. A turn that lasts longer than `timeout` counts as hung.
+/// The timeout is in real time, rounded up to the watchdog's interval.
 pub(super) fn exchange(patience: Duration) -> (Grants, Turns) {
     let exchange = Arc::new(Exchange::default());
     watch(&exchange, patience);
     (Grants { exchange: exchange.clone(), patience }, Turns { exchange })
 }
 
-/// What became of a granted turn.
+/// How a turn of lapin's thread ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// The other thread did what it could, and waits for its next turn.
+    /// lapin's thread is idle and waits for its next turn.
     Returned,
-    /// The other thread has ended.
+    /// lapin's thread has exited.
     Ended,
-    /// The other thread has kept the turn for longer than the patience allows.
+    /// lapin's thread did not finish its turn within the timeout.
     Hung,
 }
 
@@ -42,7 +42,7 @@ struct Exchange {
 #[derive(Default)]
 struct State {
     turn: Turn,
-    /// Turns granted so far: how the watchdog tells a long turn from many short ones.
+    /// The number of turns granted so far. The watchdog uses it to distinguish one long turn from many short ones.
     grants: u64,
 }
 
@@ -51,9 +51,9 @@ enum Turn {
     #[default]
     Simulation,
     Lapin,
-    /// Nobody's any more: lapin's thread is gone.
+    /// lapin's thread has exited.
     Ended,
-    /// Nobody's any more: the simulation has given up waiting.
+    /// lapin's thread timed out, and the simulation no longer waits for it.
     Hung,
 }
 
@@ -63,14 +63,14 @@ impl Exchange {
     }
 }
 
-/// The simulation's end: grants turns.
+/// The simulation thread's handle, which grants turns to lapin's thread.
 pub(super) struct Grants {
     exchange: Arc<Exchange>,
     patience: Duration,
 }
 
 impl Grants {
-    /// Lets the other thread run, and blocks this one until it is done.
+    /// Lets lapin's thread run, and blocks until its turn ends.
     pub(super) fn grant(&mut self) -> Outcome {
         let Exchange { returned, granted, .. } = &*self.exchange;
         let mut state = self.exchange.state();
@@ -84,7 +84,7 @@ impl Grants {
             Turn::Simulation => Outcome::Returned,
             Turn::Ended => Outcome::Ended,
             Turn::Hung => Outcome::Hung,
-            Turn::Lapin => unreachable!("that is what was waited for"),
+            Turn::Lapin => unreachable!("the wait ends only after lapin's turn"),
         }
     }
 
@@ -93,7 +93,7 @@ impl Grants {
     }
 }
 
-/// lapin's end: takes turns. Dropping it says that the thread has ended.
+/// The handle with which lapin's thread waits for turns. Dropping it signals that the thread has exited.
 pub(super) struct Turns {
     exchange: Arc<Exchange>,
 }
@@ -105,7 +105,7 @@ impl Turns {
         drop(state.unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Gives the turn back, and blocks until the next one is granted.
+    /// Returns control to the simulation, and blocks until the next turn.
     pub(super) fn give_back(&mut self) {
         self.pass(Turn::Simulation);
         self.take();
@@ -113,7 +113,7 @@ impl Turns {
 
     fn pass(&self, turn: Turn) {
         let mut state = self.exchange.state();
-        // After the simulation has given up, nothing that this thread does may count any more.
+        // `Hung` is final: a thread that has timed out must not change the state.
         if state.turn != Turn::Hung {
             state.turn = turn;
             self.exchange.returned.notify_one();
@@ -127,17 +127,17 @@ impl Drop for Turns {
     }
 }
 
-/// An exchange under the watchdog's eye.
+/// The watchdog's state for one lapin thread.
 struct Watched {
     exchange: Weak<Exchange>,
     patience: Duration,
-    /// The turn last seen with lapin, and for how long.
+    /// The turn count at the last check. `kept_for` is how long lapin has held that turn.
     grants: u64,
     kept_for: Duration,
 }
 
 impl Watched {
-    /// Looks once. Whether there will be anything left to look at.
+    /// Checks whether the current turn has timed out. Returns whether to keep monitoring this entry.
     fn look(&mut self) -> bool {
         let Some(exchange) = self.exchange.upgrade() else {
             return false;
@@ -157,7 +157,7 @@ impl Watched {
     }
 }
 
-/// Puts `exchange` under the watchdog's eye, which starts with the first one.
+/// Registers `handoff` with the watchdog. The first call starts the watchdog thread.
 fn watch(exchange: &Arc<Exchange>, patience: Duration) {
     static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
     static WATCHDOG: OnceLock<()> = OnceLock::new();
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    #[expect(clippy::disallowed_methods, reason = "two threads are what is tested")]
+    #[expect(clippy::disallowed_methods, reason = "the test needs a second thread")]
     fn one_of_the_two_threads_runs_at_a_time_until_the_other_ends() {
         let (mut grants, mut turns) = exchange(Duration::from_secs(10));
         let (says, hears) = std::sync::mpsc::channel();

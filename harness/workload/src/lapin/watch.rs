@@ -1,4 +1,4 @@
-//! Futures whose every step may have given lapin something to do.
+//! Wraps futures that may queue work for lapin, so that polling them notifies the pump.
 
 use std::{
     pin::pin,
@@ -11,10 +11,10 @@ use std::{
 
 use super::link::Link;
 
-/// Nudges the pump after each step of `future`.
+/// Runs `future`, and notifies the pump after each poll that follows a wake-up.
 ///
-/// A step is a poll after a wake-up. The main future of a tokio runtime or local set is also polled whenever any of
-/// its tasks was woken; if such a poll counted, each nudge would be the cause of the next one.
+/// Spurious polls are skipped. The main future of a tokio runtime or local set is polled whenever any of its tasks is
+/// woken, so each notification would otherwise cause another.
 pub(super) async fn watched<F: Future>(link: Arc<Link>, future: F) -> F::Output {
     let alarm = Arc::new(Alarm { rang: AtomicBool::new(true), outer: Mutex::new(Waker::noop().clone()) });
     let inner = Waker::from(alarm.clone());
@@ -31,7 +31,7 @@ pub(super) async fn watched<F: Future>(link: Arc<Link>, future: F) -> F::Output 
     .await
 }
 
-/// Remembers that the watched future was woken, and passes it on to whoever polls it.
+/// A waker that records that it was woken, and forwards the wake-up to the polling task.
 struct Alarm {
     rang: AtomicBool,
     outer: Mutex<Waker>,

@@ -20,10 +20,10 @@ use warren_platform::Platform;
 use super::{CHANNEL, CLOSED, Reading, frames, frames::FrameReader};
 use crate::link::LinkEvent;
 
-/// The memory of a write is used again for a later one, up to this many bytes.
+/// The maximum capacity in bytes that the write buffer keeps between writes.
 const KEPT_BYTES_MAX: usize = 16 << 10;
 
-/// Bytes on their way to the socket.
+/// Encoded frames that are waiting to be written to the socket.
 #[derive(Default)]
 pub(super) struct Wire {
     pub(super) bytes: RefCell<Vec<u8>>,
@@ -39,17 +39,17 @@ impl Wire {
 
 type Channels = Rc<RefCell<BTreeMap<u16, Reading>>>;
 
-/// Lives as long as one of its channels does.
+/// An AMQP connection shared by its channels. It is dropped with the last channel.
 pub(super) struct Connection {
     wire: Rc<Wire>,
     channels: Channels,
     numbers: Cell<u16>,
-    /// Reader, writer and heartbeats.
+    /// The reader task and the writer task, which also sends heartbeats.
     tasks: Vec<tokio::task::AbortHandle>,
 }
 
 impl Connection {
-    /// Serves a stream on which the first channel is open.
+    /// Starts the reader and writer tasks for a stream whose first channel is already open.
     pub(super) fn open<P: Platform>(
         platform: &P,
         stream: P::Stream,
@@ -68,7 +68,7 @@ impl Connection {
         Rc::clone(&self.wire)
     }
 
-    /// The number of the next channel.
+    /// Allocates the next channel number.
     pub(super) fn next_number(&self) -> u16 {
         let number = self.numbers.get();
         self.numbers.set(number + 1);
@@ -83,7 +83,7 @@ impl Connection {
         self.channels.borrow_mut().remove(&number);
     }
 
-    /// Ends the connection without a goodbye, for all its channels.
+    /// Drops the connection and all its channels without a close handshake.
     pub(super) fn hang_up(&self, reason: &str) {
         self.tasks.iter().for_each(tokio::task::AbortHandle::abort);
         tell_all(&self.channels, reason);
@@ -102,7 +102,7 @@ fn tell_all(channels: &Channels, reason: &str) {
     }
 }
 
-/// Sends what is there in one write; a heartbeat when there was nothing for half the interval.
+/// The writer task. Sends all buffered frames in one write, or a heartbeat after half an interval without traffic.
 async fn write<P: Platform>(
     platform: P,
     mut stream: WriteHalf<P::Stream>,
@@ -164,7 +164,7 @@ async fn read<P: Platform>(
     tell_all(&channels, &reason);
 }
 
-/// Takes one frame. `Err` is why the connection ends.
+/// Handles one incoming frame. Returns `Err` with the reason if the connection must close.
 fn handle(frame: AMQPFrame, wire: &Wire, channels: &Channels) -> Result<(), String> {
     let number = match &frame {
         AMQPFrame::Method(number, _) | AMQPFrame::Header(number, _) | AMQPFrame::Body(number, _) => *number,
@@ -172,7 +172,7 @@ fn handle(frame: AMQPFrame, wire: &Wire, channels: &Channels) -> Result<(), Stri
     };
     let AMQPFrame::Method(0, AMQPClass::Connection(method)) = frame else {
         let mut channels = channels.borrow_mut();
-        // A channel that its client has left may still be spoken to.
+        // Frames may still arrive for a channel that the client has dropped.
         return channels.get_mut(&number).map_or(Ok(()), |channel| channel.handle(frame));
     };
     let channels = channels.borrow();

@@ -1,4 +1,4 @@
-//! Channels that end while their connection stays: as faults want it, and opened again.
+//! Closes channels for fault injection, and reopens them on the same connection.
 
 use std::{cell::Cell, rc::Rc};
 
@@ -11,36 +11,37 @@ use ferret_scenario::{ChannelEnd, NAME_BYTES_MAX};
 use super::{NativeLink, Reading, handshake};
 use crate::link::{LinkEvent, LinkSetup};
 
-/// A queue's name longer than this is one that no scenario can have.
+/// A name length that scenarios do not allow, so no queue with such a name exists.
 const NAME_TOO_LONG: usize = NAME_BYTES_MAX + 1;
-/// The broker's answer to a passive declare of what is not there.
+/// The reply code for a passive declare of a queue that does not exist.
 const NOT_FOUND: u16 = 404;
-/// Its answer to a message that breaks off.
+/// The reply code for a message whose content frames are interrupted.
 const UNEXPECTED_FRAME: u16 = 505;
 
-/// Where the channel stands, between link and reader.
+/// The state of a channel, shared between the link and the reader task.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Channel {
     #[default]
     Open,
-    /// To be closed by the client, which sends nothing more.
+    /// The client has sent `channel.close` and sends nothing more.
     Closing,
-    /// The client has broken off in the middle of a message: the broker is to close the connection.
+    /// The client stopped in the middle of a message, and expects the broker to close the connection.
     BrokenOff,
-    /// To be closed by the broker; until then the client sends on.
+    /// The client provoked a channel error, and keeps publishing until the broker closes the channel.
     ClosingByBroker,
     Closed,
     Reopening,
-    /// The client has asked for a change, which the broker may refuse by closing the channel.
+    /// The client has requested a topology change, which the broker may refuse by closing the channel.
     Asking,
-    /// The same, and it wants to know the name of the queue.
+    /// The client has declared a queue, and waits for the queue's name or a refusal.
     Declaring,
 }
 
 pub(super) type ChannelState = Rc<Cell<Channel>>;
 
 impl NativeLink {
-    /// Ends the channel, as faults want it; `body` is what breaks off in the middle, if anything is to.
+    /// Closes the channel in the way that a fault specifies. For a close in the middle of a message, half of `body` is
+    /// sent first.
     pub fn end_channel(&mut self, how: ChannelEnd, queue: &str, body: &[u8]) {
         let state = match how {
             ChannelEnd::Clean => {
@@ -76,17 +77,17 @@ impl NativeLink {
         self.outgoing.send_method(AMQPClass::Channel(channel::AMQPMethod::Close(close)));
     }
 
-    /// Whether the channel takes publishes.
+    /// Returns whether the client may publish on the channel.
     pub fn takes_publishes(&self) -> bool {
         matches!(self.channel.get(), Channel::Open | Channel::ClosingByBroker)
     }
 
-    /// Whether it ended as [`Self::end_channel`] wanted it.
+    /// Returns whether the close started by [`Self::end_channel`] has completed.
     pub fn has_ended(&self) -> bool {
         self.channel.get() == Channel::Closed
     }
 
-    /// Opens a channel of the same number, and prepares it, all in one go.
+    /// Reopens the channel with the same number, and sends all setup methods without waiting for replies.
     pub fn reopen(&mut self, setup: &LinkSetup) {
         self.channel.set(Channel::Reopening);
         self.outgoing.send_method(AMQPClass::Channel(channel::AMQPMethod::Open(channel::Open {})));
@@ -97,7 +98,7 @@ impl NativeLink {
 }
 
 impl Reading {
-    /// Takes a method of the channel class. `Err` is why the link ends.
+    /// Handles a `channel` class method. Returns `Err` with the reason if the link must close.
     pub(super) fn handle_channel(&mut self, method: channel::AMQPMethod) -> Result<(), String> {
         let state = self.channel.get();
         match method {
@@ -121,14 +122,15 @@ impl Reading {
         Ok(())
     }
 
-    /// The broker closes the connection, for this reason.
+    /// Handles `connection.close` from the broker. Marks the channel closed if `code` is the expected error for a
+    /// truncated publish.
     pub(super) fn connection_closed(&self, code: u16) {
         if self.channel.get() == Channel::BrokenOff && code == UNEXPECTED_FRAME {
             self.channel.set(Channel::Closed);
         }
     }
 
-    /// The next channel counts from 1 again.
+    /// Reports that the channel has closed, and resets its state so that publish tags restart at 1.
     fn channel_closed(&mut self, reason: String) {
         self.forget_channel();
         self.tell(LinkEvent::ChannelClosed(reason));
@@ -142,7 +144,7 @@ impl Reading {
         self.content = None;
     }
 
-    /// An answer of the queue or exchange class has come. Those to what prepares a channel are nobody's concern.
+    /// Handles a `queue` or `exchange` class reply. Replies during channel setup are ignored.
     pub(super) fn request_answered(&self, answer: AMQPClass) {
         let event = match (self.channel.get(), answer) {
             (Channel::Asking, _) => LinkEvent::Changed,
@@ -155,7 +157,7 @@ impl Reading {
         self.tell(event);
     }
 
-    /// The last answer to what [`NativeLink::reopen`] asked for has come.
+    /// Handles the last setup reply after [`NativeLink::reopen`], and reports the channel as open.
     pub(super) fn prepared(&self) {
         if self.channel.get() == Channel::Reopening {
             self.channel.set(Channel::Open);

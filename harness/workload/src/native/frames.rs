@@ -1,6 +1,6 @@
-//! Frames to bytes and back, for the native client.
+//! Frame encoding and decoding for the native client.
 //!
-//! Methods go through Warren's codec, which is quicker for the frequent ones and is tested against `amq-protocol`.
+//! Methods use Warren's codec, which is faster for frequent methods and is tested against `amq-protocol`.
 
 use amq_protocol::{
     frame::{AMQPContentHeader, AMQPFrame, WriteContext, gen_frame, parse_frame},
@@ -8,11 +8,11 @@ use amq_protocol::{
 };
 use warren::amqp::codec;
 
-/// A frame's head: type, channel, length.
+/// The size of a frame header: type, channel and length.
 const HEAD_BYTES: usize = 7;
-/// Head and end octet.
+/// The size of the frame header plus the frame-end octet.
 const OVERHEAD_BYTES: usize = HEAD_BYTES + 1;
-/// What the handshake agrees on at most; bodies are cut to fit.
+/// The maximum frame size that the client negotiates. Larger bodies are split across frames.
 pub const FRAME_BYTES_MAX: u32 = 131_072;
 const FRAME_METHOD: u8 = 1;
 const FRAME_BODY: u8 = 3;
@@ -42,10 +42,10 @@ pub fn encode_content(channel: u16, method: AMQPClass, properties: BasicProperti
     }
 }
 
-/// Cuts a byte stream into frames.
+/// Splits a byte stream into frames.
 pub struct FrameReader {
     bytes: Vec<u8>,
-    /// Bytes at the front that were taken already.
+    /// The number of leading bytes that have already been parsed.
     taken: usize,
 }
 
@@ -54,7 +54,7 @@ impl FrameReader {
         Self { bytes: Vec::new(), taken: 0 }
     }
 
-    /// Where to append what was read.
+    /// Returns the buffer to read socket data into.
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.bytes.drain(..self.taken);
         self.taken = 0;
@@ -62,10 +62,10 @@ impl FrameReader {
         &mut self.bytes
     }
 
-    /// The next whole frame, if there is one.
+    /// Returns the next complete frame, if there is one.
     ///
     /// # Errors
-    /// When the bytes are no frame: the broker broke the protocol.
+    /// Fails if the broker sent a malformed frame.
     pub fn take(&mut self) -> Result<Option<AMQPFrame>, String> {
         let bytes = &self.bytes[self.taken..];
         if bytes.first() == Some(&b'A') {

@@ -1,4 +1,4 @@
-//! From an open socket to a channel ready for work, one request at a time.
+//! The AMQP connection handshake and channel setup, performed one request at a time.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const CAPABILITIES: [&str; 5] = [
     "connection.blocked",
 ];
 
-/// Where a client connects to, and as whom.
+/// A broker address with credentials and a virtual host.
 pub struct Login {
     /// Host and port.
     pub address: String,
@@ -35,10 +35,10 @@ pub struct Login {
 }
 
 impl Login {
-    /// From host and port, for the guest whom every new broker knows, or from an AMQP URL.
+    /// Parses an AMQP URL, or `host:port` with the default `guest` credentials.
     ///
     /// # Errors
-    /// In words: it is no URL.
+    /// Fails if the URL is invalid.
     pub fn at(address: &str) -> Result<Self, String> {
         if !address.contains("://") {
             let [user, password] = ["guest", "guest"].map(str::to_owned);
@@ -51,7 +51,7 @@ impl Login {
     }
 }
 
-/// The host that a URL names. Its parser takes an IPv6 address for no host at all.
+/// Returns the host of a URL. Handles IPv6 addresses, which the `AMQPUri` parser ignores.
 pub fn host_in(url: &str, uri: &AMQPUri) -> String {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let authority = rest.split(['/', '?']).next().unwrap_or(rest);
@@ -62,17 +62,17 @@ pub fn host_in(url: &str, uri: &AMQPUri) -> String {
     }
 }
 
-/// What client and broker agreed on.
+/// The result of the connection handshake.
 pub struct Tuned {
-    /// Product and version, as the broker names itself.
+    /// The product name and version that the broker reports.
     pub product: String,
     pub heartbeat: Duration,
 }
 
-/// Opens connection and channel, declares the queue, sets confirms and prefetch.
+/// Opens the connection and a channel, declares the queue, and sets confirms and prefetch.
 ///
 /// # Errors
-/// In words: the broker's refusal, or the stream's end.
+/// Fails if the broker refuses a request or the stream ends.
 pub async fn open<S: AsyncRead + AsyncWrite + Unpin>(
     stream: &mut S,
     frames: &mut FrameReader,
@@ -141,7 +141,8 @@ fn product(properties: &FieldTable) -> String {
         Some(AMQPValue::LongString(text)) => text.to_string(),
         _ => String::new(),
     };
-    // Warren says what clients may take it for, and then its own name and version.
+    // Warren reports compatibility values in `product` and `version`, and its real identity in `product_name` and
+    // `product_version`.
     let own = |name: &str, other: &str| Some(text(name)).filter(|own| !own.is_empty()).unwrap_or_else(|| text(other));
     [own("product_name", "product"), own("product_version", "version")].join(" ").trim().to_owned()
 }
@@ -167,7 +168,7 @@ async fn prepare_channel<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(())
 }
 
-/// What a new channel is asked for, in order; each has one answer, and `basic.qos-ok` is the last of them.
+/// Returns the methods that set up a new channel, in order. Each has one reply, and `basic.qos-ok` is the last.
 pub(super) fn preparations(setup: &LinkSetup) -> impl Iterator<Item = AMQPClass> {
     let declare = declaration(setup);
     let select = match setup.transactions {
@@ -184,7 +185,7 @@ pub(super) fn preparations(setup: &LinkSetup) -> impl Iterator<Item = AMQPClass>
     .flatten()
 }
 
-/// How the workload declares a queue.
+/// Builds the `queue.declare` method for a workload queue.
 pub(super) fn declaration(setup: &LinkSetup) -> queue::Declare {
     queue::Declare {
         queue: setup.queue.as_str().into(),
@@ -197,7 +198,7 @@ pub(super) fn declaration(setup: &LinkSetup) -> queue::Declare {
     }
 }
 
-/// The arguments with which the workload declares a queue; both clients must use the same ones.
+/// Returns the declaration arguments of a workload queue. The native and lapin clients must use the same arguments.
 pub fn queue_arguments(setup: &LinkSetup) -> FieldTable {
     let mut arguments = setup.arguments.clone();
     let (kind, size) = match setup.kind {

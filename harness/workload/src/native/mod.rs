@@ -1,8 +1,8 @@
-//! The native client: as little as possible between the workload and the wire.
+//! The native client: a minimal AMQP 0-9-1 client for the workload.
 //!
-//! It speaks AMQP 0-9-1 on the same codec as the broker (`amq-protocol`), and does nothing on its own: no recovery, no
-//! retry, no reordering. Models: a correct, eager client that pipelines, on one or more channels of a connection. Does
-//! not model: any particular library's quirks; for those there is `lapin`.
+//! It uses the same codec as the broker (`amq-protocol`), and does no recovery, retries or reordering. It models a
+//! correct client that pipelines requests on one or more channels of a connection. It does not model the quirks of any
+//! library; use `lapin` for those.
 
 mod connection;
 mod ending;
@@ -32,13 +32,13 @@ use self::{
 };
 use super::link::{Incoming, LinkEvent, LinkSetup, Route};
 
-/// Asked for in the tune; the broker may lower it.
+/// The heartbeat interval that the client requests. The broker may lower it.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of a connection's first channel.
 const CHANNEL: u16 = 1;
 const CONSUMER: &str = "ferret";
-/// Why a link has ended that was closed in order.
+/// The close reason reported after a clean close handshake.
 const CLOSED: &str = "closed";
 
 /// A channel, and the connection that it may share with others.
@@ -47,7 +47,7 @@ pub struct NativeLink {
     number: u16,
     outgoing: Outgoing,
     events: mpsc::UnboundedReceiver<LinkEvent>,
-    /// The tag of the last publish; the reader knows by it what was published.
+    /// The tag of the last publish. Shared with the reader, which uses it to validate confirms.
     tag_last: Rc<Cell<u64>>,
     channel: ChannelState,
     connection: Rc<Connection>,
@@ -56,7 +56,7 @@ pub struct NativeLink {
     consumer_arguments: FieldTable,
 }
 
-/// What a channel has to send.
+/// Queues one channel's frames for sending.
 struct Outgoing {
     number: u16,
     wire: Rc<Wire>,
@@ -76,7 +76,7 @@ impl NativeLink {
     /// Connects and prepares the channel.
     ///
     /// # Errors
-    /// In words: what went wrong on the way.
+    /// Returns a description of the connection or handshake failure.
     pub async fn open<P: Platform>(platform: &P, address: &str, setup: &LinkSetup) -> Result<Self, String> {
         let opening = async {
             let login = Login::at(address)?;
@@ -92,12 +92,12 @@ impl NativeLink {
         let connection = Connection::open(platform, stream, frames, tuned.heartbeat);
         let mut link = Self::on(&connection, setup);
         link.product = tuned.product;
-        // The handshake has made it ready.
+        // The handshake has already opened and set up the channel.
         link.channel.set(Channel::Open);
         Ok(link)
     }
 
-    /// A further channel of the same connection; [`LinkEvent::Reopened`] tells when it is ready.
+    /// Opens another channel on the same connection. It emits [`LinkEvent::Reopened`] when it is ready.
     pub fn sibling(&self, setup: &LinkSetup) -> Self {
         let mut link = Self::on(&self.connection, setup);
         link.reopen(setup);
@@ -125,12 +125,12 @@ impl NativeLink {
         }
     }
 
-    /// How the broker of a connection that this link has opened names itself.
+    /// Returns the broker's product name and version. Empty unless this link opened the connection.
     pub fn product(&self) -> &str {
         &self.product
     }
 
-    /// Ends the connection without a goodbye, for all its channels.
+    /// Drops the connection and all its channels without a close handshake.
     pub fn hang_up(&self) {
         self.connection.hang_up("hung up by its client");
     }
@@ -138,7 +138,8 @@ impl NativeLink {
     pub fn publish(&mut self, route: &Route, properties: BasicProperties, body: &[u8]) -> u64 {
         self.tag_last.set(self.tag_last.get() + 1);
         if self.transactions {
-            // No history has it: if it arrives, it is a phantom.
+            // Test rollback with a publish that is not in the history. If it is delivered, the checker reports a
+            // phantom message.
             self.send_message(route, properties.clone(), b"rolled back");
             self.outgoing.send_method(AMQPClass::Tx(tx::AMQPMethod::Rollback(tx::Rollback {})));
         }
@@ -189,7 +190,8 @@ impl NativeLink {
         self.outgoing.send_method(AMQPClass::Basic(basic::AMQPMethod::Get(get)));
     }
 
-    /// In a transaction, the opposite is asked for first and rolled back. No history has that.
+    /// Acks, nacks or rejects a delivery. In transaction mode, first sends the opposite operation and rolls it back,
+    /// without recording it in the history.
     pub fn settle(&mut self, tag: u64, settle: Settle) {
         if !self.transactions {
             return self.send_settle(tag, settle);
@@ -205,7 +207,7 @@ impl NativeLink {
         self.outgoing.send_method(AMQPClass::Tx(tx::AMQPMethod::Commit(tx::Commit {})));
     }
 
-    /// Gives back all that the channel holds.
+    /// Requeues all unacked deliveries of the channel (`basic.recover`).
     pub fn recover(&mut self) {
         self.outgoing.send_method(AMQPClass::Basic(basic::AMQPMethod::Recover(basic::Recover { requeue: true })));
     }
@@ -259,7 +261,7 @@ impl Drop for NativeLink {
     }
 }
 
-/// What the reader knows of a channel between frames.
+/// The reader task's state for one channel.
 struct Reading {
     outgoing: Outgoing,
     content: Option<Content>,
@@ -268,13 +270,13 @@ struct Reading {
     channel: ChannelState,
     /// The highest tag of a publish that any ack or nack covered.
     heard_of: u64,
-    /// Tags up to `heard_of` without an outcome yet.
+    /// Tags up to `tag_answered_max` that have no outcome yet.
     outstanding: BTreeSet<u64>,
     tells_attached: bool,
     sink: mpsc::UnboundedSender<LinkEvent>,
 }
 
-/// A message of which the method has arrived, and maybe some of the body.
+/// An incoming message whose method frame has arrived but whose content is incomplete.
 struct Content {
     method: basic::AMQPMethod,
     properties: BasicProperties,
@@ -300,7 +302,7 @@ impl Reading {
         }
     }
 
-    /// Takes one frame of its channel. `Err` is why the connection ends.
+    /// Handles one frame for this channel. Returns `Err` with the reason if the connection must close.
     fn handle(&mut self, frame: AMQPFrame) -> Result<(), String> {
         match frame {
             AMQPFrame::Method(_, AMQPClass::Channel(method)) => self.handle_channel(method),
@@ -309,7 +311,7 @@ impl Reading {
                 self.request_answered(answer);
                 Ok(())
             }
-            // Whoever settles in transactions publishes nothing.
+            // A client that settles in transactions never publishes, so this commit belongs to a settle.
             AMQPFrame::Method(_, AMQPClass::Tx(tx::AMQPMethod::CommitOk(_))) if self.tag_last.get() == 0 => {
                 self.tell(LinkEvent::Committed);
                 Ok(())
@@ -370,15 +372,15 @@ impl Reading {
         Ok(())
     }
 
-    /// `multiple` covers every outstanding publish up to `tag`, or all of them if that is 0. What is named has an
-    /// outcome in any case: two for one tag, or one for what was never published, are both passed on, and judging them
-    /// is the checkers' business.
+    /// Emits the outcomes for an ack or nack from the broker. `multiple` covers every outstanding publish up to `tag`,
+    /// or all of them if `tag` is 0. An outcome for a duplicate or unknown tag is also emitted, so that the checkers
+    /// can report it.
     fn settle_publishes(&mut self, tag: u64, multiple: bool, outcome: PublishOutcome) {
         let published = self.tag_last.get();
         let covered = if multiple && tag == 0 { published } else { tag.min(published) };
         self.outstanding.extend(self.heard_of + 1..=covered);
         self.heard_of = self.heard_of.max(covered);
-        // Tag 0 names all that is left; it names nothing if nothing is.
+        // Tag 0 with `multiple` is valid only if at least one publish is outstanding.
         let names_one = self.outstanding.contains(&tag) || (multiple && tag == 0 && !self.outstanding.is_empty());
         if multiple {
             let beyond = self.outstanding.split_off(&(covered + 1));
@@ -418,7 +420,7 @@ impl Reading {
                 self.tell(LinkEvent::Got(Some(got)));
             }
             basic::AMQPMethod::Return(_) => self.tell(LinkEvent::Returned(body)),
-            _ => unreachable!("only these start a content"),
+            _ => unreachable!("only deliver, get-ok and return carry content"),
         }
     }
 
@@ -427,7 +429,7 @@ impl Reading {
     }
 }
 
-/// The tag of a channel's consumer, and back.
+/// Returns the consumer tag for a consumer number. [`consumer_number`] is the inverse.
 fn consumer_tag(number: usize) -> String {
     if number == 0 { CONSUMER.into() } else { format!("{CONSUMER}-{number}") }
 }
@@ -437,7 +439,7 @@ fn consumer_number(tag: &str) -> usize {
     number.and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
-/// The `x-delivery-count` among a message's headers.
+/// Returns the delivery count from the `x-acquired-count` header.
 pub(super) fn delivery_count(headers: &FieldTable) -> Option<u32> {
     match headers.inner().get("x-acquired-count")? {
         AMQPValue::LongLongInt(count) => u32::try_from(*count).ok(),
@@ -454,7 +456,8 @@ mod tests {
     const ACK: PublishOutcome = PublishOutcome::Confirmed;
     const NACK: PublishOutcome = PublishOutcome::Nacked;
 
-    /// What a client that has published six messages hears of these acks and nacks: tag, `multiple`, outcome.
+    /// Returns the outcomes that a client with six publishes emits for these replies, given as (tag, `multiple`,
+    /// outcome).
     fn heard(answers: &[(u64, bool, PublishOutcome)]) -> Vec<(u64, PublishOutcome)> {
         let (sink, mut events) = mpsc::unbounded_channel();
         let mut reading = Reading::new(
@@ -469,11 +472,11 @@ mod tests {
                 }
                 _ => basic::AMQPMethod::Ack(basic::Ack { delivery_tag, multiple }),
             };
-            reading.handle_basic(method).expect("an answer ends no link");
+            reading.handle_basic(method).expect("an ack or nack does not close the link");
         }
         let outcomes = std::iter::from_fn(|| events.try_recv().ok()).map(|event| match event {
             LinkEvent::Outcome { tag, outcome } => (tag, outcome),
-            other => panic!("no answer to a publish: {other:?}"),
+            other => panic!("expected a publish outcome, got {other:?}"),
         });
         outcomes.collect()
     }
@@ -489,7 +492,7 @@ mod tests {
         let all = |outcome| (3..=6).map(move |tag| (tag, outcome));
         let expected: Vec<_> = [(1, ACK), (2, ACK)].into_iter().chain(all(NACK)).collect();
         assert_eq!(heard(&[(2, true, ACK), (0, true, NACK)]), expected);
-        // Of nothing left, it says too much.
+        // With no outstanding publish, tag 0 is reported as a stray outcome.
         assert_eq!(heard(&[(6, true, ACK), (0, true, ACK)]).last(), Some(&(0, ACK)));
     }
 

@@ -8,7 +8,7 @@ use amq_protocol::{
 use super::{NativeLink, ending::Channel, handshake};
 use crate::link::LinkSetup;
 
-/// A change, with the names that the broker knows.
+/// A topology change, with queues and exchanges identified by name.
 #[derive(Clone, Debug)]
 pub enum Request {
     DeclareQueue(LinkSetup),
@@ -23,7 +23,7 @@ pub enum Request {
 #[derive(Clone, Debug)]
 pub struct Binding {
     pub exchange: String,
-    /// A queue, or another exchange.
+    /// The name of the destination queue or exchange.
     pub to: String,
     pub is_exchange: bool,
     pub key: String,
@@ -31,7 +31,7 @@ pub struct Binding {
 }
 
 impl NativeLink {
-    /// Asks for a change. What comes of it arrives as an event.
+    /// Requests a topology change. The result arrives as a link event.
     pub fn ask(&mut self, request: &Request) {
         self.channel.set(Channel::Asking);
         self.outgoing.send_method(method(request));

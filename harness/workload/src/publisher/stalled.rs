@@ -18,7 +18,7 @@ use crate::{
 pub(super) struct StalledChannel {
     pub(super) outstanding: Outstanding,
     pub(super) channel: OpenChannel,
-    /// Why the publisher left it.
+    /// Why the publisher stopped using the channel.
     pub(super) reason: String,
 }
 

@@ -1,4 +1,4 @@
-//! Who has lost what it had synced, and whether a majority still has it.
+//! Tracks which nodes have lost fsynced data, and whether a majority still has that data.
 
 use warren_platform::{GroupId, NodeId};
 
@@ -6,13 +6,14 @@ use super::{BeyondRecovery, Ledger, Position};
 use crate::raft::{amnesia, amnesia::Decided};
 
 impl Ledger<'_> {
-    /// From when on nothing can be asked of the cluster, if so, because a majority was lost.
+    /// Returns the first point at which data loss left no intact majority. No progress is required of the cluster after
+    /// that point.
     pub(crate) fn majority_lost(&self) -> Option<&BeyondRecovery> {
         self.majority_lost.as_ref()
     }
 
-    /// From when on what breaks could not be kept, if so: a majority lost what it had promised to keep, or a node that
-    /// did decided who leads.
+    /// Returns the first loss that no broker could recover from: either no majority kept its fsynced data, or a node
+    /// that had lost such data decided an election.
     pub(crate) fn beyond_recovery(&self) -> Option<BeyondRecovery> {
         if self.wiped.is_empty() {
             return None;
@@ -20,8 +21,7 @@ impl Ledger<'_> {
         let decided = amnesia::decided(self).map(|decided| {
             let Decided { group, term, leader, forgetful, at } = decided;
             let why = format!(
-                "{leader} was elected in term {} of {} at {} with the vote of {forgetful}, which had lost what it had \
-                 synced: nobody can make up for that",
+                "{leader} was elected in term {} of {} at {} with the vote of {forgetful}, which had lost fsynced data: no broker can recover from that",
                 term.0,
                 self.group(group),
                 self.clock(at),
@@ -31,12 +31,12 @@ impl Ledger<'_> {
         decided.into_iter().chain(self.majority_lost.clone()).min_by_key(|beyond| beyond.at)
     }
 
-    /// Whether an election was decided by a voter that had forgotten what it promised, and could not see that.
+    /// Returns whether an election was decided by a voter that had lost fsynced data and could not detect the loss.
     pub(crate) fn forgetful_election(&self) -> bool {
         amnesia::decided(self).is_some()
     }
 
-    /// From here on, `node` has nothing of what it had synced.
+    /// Records that `node` has lost its fsynced data for all groups at `at`.
     pub(super) fn loses(&mut self, node: NodeId, at: Position) {
         self.lacking.extend(self.members.keys().map(|group| (node, *group)));
         self.lacking.insert((node, GroupId::META));
@@ -48,8 +48,9 @@ impl Ledger<'_> {
         }
     }
 
-    /// A group that cannot form a majority of its voters without `gone` ones: at this point of the history while it is
-    /// read, at its end later.
+    /// Returns a group that has no majority of voters left once the nodes matching `unavailable` are excluded.
+    ///
+    /// During indexing this uses the current membership, and afterwards the final membership.
     pub(crate) fn majority_of_voters_among(&self, gone: impl Fn(NodeId, GroupId) -> bool) -> Option<GroupId> {
         let bereft = self.members.iter().find(|(group, (_, [voters, _]))| {
             voters.iter().filter(|node| gone(**node, **group)).count() * 2 >= voters.len()
@@ -57,25 +58,21 @@ impl Ledger<'_> {
         bereft.map(|(group, _)| *group)
     }
 
-    /// Whether `node` lost synced data of the group and is not known to be whole again.
+    /// Returns whether `node` lost fsynced data of the group and has not reported being restored.
     pub(crate) fn lacks(&self, node: NodeId, group: GroupId) -> bool {
         self.lacking.contains(&(node, group))
     }
 
-    /// Which majority lacks, at this point of the reading, what it had promised to keep: of the nodes, or of a group's
-    /// voters. One that is whole again before the next one loses its disk does not count.
+    /// Returns a description if, at this point of the indexing, at least half of the nodes or of a group's voters are
+    /// missing fsynced data. Nodes that have since been restored do not count.
     pub(super) fn majority_lacks(&self) -> Option<String> {
         let nodes = self.cluster();
         let lacking = nodes.iter().filter(|node| self.lacks(**node, GroupId::META)).count();
         if lacking > 0 && lacking * 2 >= nodes.len() {
             let all = nodes.len();
-            return Some(format!(
-                "{lacking} of {all} nodes lost data that they had synced: nobody can make up for that"
-            ));
+            return Some(format!("{lacking} of {all} nodes lost fsynced data: no broker can recover from that"));
         }
         let group = self.group(self.majority_of_voters_among(|node, group| self.lacks(node, group))?);
-        Some(format!(
-            "half of the voters of {group} or more lost data that they had synced: nobody can make up for that"
-        ))
+        Some(format!("at least half of the voters of {group} lost fsynced data: no broker can recover from that"))
     }
 }

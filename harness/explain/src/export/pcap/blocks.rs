@@ -1,4 +1,4 @@
-//! The blocks of a pcapng file, little-endian, as far as they are needed here (draft-ietf-opsawg-pcapng).
+//! Writes the pcapng block types that the export needs, in little-endian byte order (draft-ietf-opsawg-pcapng).
 
 use std::{io, io::Write, net::Ipv4Addr};
 
@@ -15,7 +15,7 @@ const OPTION_COMMENT: u16 = 1;
 const OPTION_APPLICATION: u16 = 4;
 const OPTION_INTERFACE_NAME: u16 = 2;
 const OPTION_RESOLUTION: u16 = 9;
-/// Times count in units of 10^-9 s.
+/// Timestamp resolution: units of 10^-9 s.
 const NANOSECONDS: u8 = 9;
 
 const NAME_IPV4: u16 = 1;
@@ -31,7 +31,7 @@ impl<'w> Blocks<'w> {
         blocks.body.extend(BYTE_ORDER.to_le_bytes());
         blocks.body.extend(1_u16.to_le_bytes());
         blocks.body.extend(0_u16.to_le_bytes());
-        // The section's length is not told: whoever reads goes on to the end.
+        // The section length is unspecified, so readers continue to the end of the file.
         blocks.body.extend(u64::MAX.to_le_bytes());
         blocks.record(OPTION_COMMENT, title.as_bytes());
         blocks.record(OPTION_APPLICATION, concat!("ferret ", env!("CARGO_PKG_VERSION")).as_bytes());
@@ -43,7 +43,7 @@ impl<'w> Blocks<'w> {
     pub(super) fn interface(&mut self, name: &str) -> io::Result<()> {
         self.body.extend(LINK_RAW.to_le_bytes());
         self.body.extend([0; 2]);
-        // Packets are never cut short.
+        // Snap length 0: packets are never truncated.
         self.body.extend(0_u32.to_le_bytes());
         self.record(OPTION_INTERFACE_NAME, name.as_bytes());
         self.record(OPTION_RESOLUTION, &[NANOSECONDS]);
@@ -77,7 +77,7 @@ impl<'w> Blocks<'w> {
         }
     }
 
-    /// An option, or a record of names: they have one shape.
+    /// Appends an option or a name resolution record. Both have the same layout.
     fn record(&mut self, code: u16, value: &[u8]) {
         self.body.extend(code.to_le_bytes());
         self.body.extend((value.len() as u16).to_le_bytes());
@@ -89,7 +89,7 @@ impl<'w> Blocks<'w> {
         self.body.resize(self.body.len().next_multiple_of(4), 0);
     }
 
-    /// Ends the options, and the block.
+    /// Terminates the option list and writes the block.
     fn finish(&mut self, kind: u32) -> io::Result<()> {
         self.body.extend([0; 4]);
         write_block(self.out, kind, &mut self.body)

@@ -1,10 +1,10 @@
-//! The packets of a run as a capture file (pcapng) that Wireshark, tshark and tcpdump read: every client's AMQP
-//! connection on port 5672, every connection between nodes on port 25672.
+//! Exports a run's packets as a pcapng file for Wireshark, tshark and tcpdump. Client AMQP connections use port 5672,
+//! and connections between nodes use port 25672.
 //!
-//! [`tcp`] dresses our segments as TCP over IPv4, [`blocks`] puts them into the file. The capture is taken where
-//! packets leave their sender: one interface for each machine, lost packets included. A comment says of each packet
-//! that did not simply arrive what became of it (`frame.comment` in Wireshark's filters). Times are virtual; the file's
-//! epoch is the start of the run.
+//! [`tcp`] encodes the simulated segments as TCP over IPv4, and [`blocks`] writes them to the file. Packets are
+//! captured at the sender, on one interface per machine, so lost packets are included. A packet that did not arrive
+//! normally has a comment with the reason (`frame.comment` in Wireshark filters). Times are virtual and count from the
+//! start of the run.
 
 mod blocks;
 mod tcp;
@@ -18,7 +18,7 @@ use self::{
     tcp::{Conversations, address},
 };
 
-/// What a capture held.
+/// Summary counts of a written capture.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Captured {
     pub packets: u64,
@@ -27,18 +27,18 @@ pub struct Captured {
     pub gone: u64,
 }
 
-/// Writes `packets`, which went between `machines`. `title` says what run that was.
+/// Writes a capture of the `packets` exchanged between `machines`. `title` identifies the run.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write(out: &mut dyn Write, title: &str, packets: &[Packet], machines: &[String]) -> io::Result<Captured> {
     let mut blocks = Blocks::begin(out, title)?;
     for name in machines {
         blocks.interface(name)?;
     }
     blocks.names((0..).zip(machines).map(|(id, name)| (address(MachineId(id)), name.as_str())))?;
-    // Within a tick, machines run one after another, so their times overlap; nothing reaches another machine within the
-    // tick, so that the order of times is as good an order of cause and effect.
+    // Machines run one after another within a tick, so their timestamps overlap. No packet reaches another machine
+    // within the same tick, so sorting by send time preserves causal order.
     let mut order: Vec<&Packet> = packets.iter().collect();
     order.sort_by_key(|packet| packet.sent);
     let mut conversations = Conversations::default();
@@ -54,11 +54,11 @@ pub fn write(out: &mut dyn Write, title: &str, packets: &[Packet], machines: &[S
 
 fn comment(packet: &Packet) -> Option<&'static str> {
     match packet.fate {
-        Fate::Arrived(_) if packet.doubled => Some("doubled on its way"),
+        Fate::Arrived(_) if packet.doubled => Some("duplicated in transit"),
         Fate::Arrived(_) => None,
-        Fate::UnderWay => Some("under way when the run ended"),
-        Fate::Lost => Some("lost by chance"),
-        Fate::Cut => Some("lost to a cut"),
+        Fate::UnderWay => Some("in flight when the run ended"),
+        Fate::Lost => Some("lost at random"),
+        Fate::Cut => Some("lost to a partition"),
         Fate::Overflowed => Some("dropped at a bottleneck"),
         Fate::Unheard => Some("unheard: the receiver had no power"),
     }

@@ -1,19 +1,19 @@
-//! Our segments in the clothes of TCP over IPv4.
+//! Encodes simulated segments as TCP over IPv4.
 //!
-//! Positions of a stream become sequence numbers behind an initial number that belongs to the end of the connection,
-//! so that no two lives of a port are mistaken for each other. What our streams do not have is left out: there is no
-//! congestion window, no selective acknowledgement, no timestamp. A segment may carry 32 KiB, more than any Ethernet
-//! would; the SYN's maximum segment size says so. A keep-alive or window probe repeats the position before the next
-//! one, as TCP's do, for ours say it with a flag.
+//! A sequence number is the stream offset plus an initial sequence number. Each endpoint has a different initial
+//! number, so connections that reuse a port can be distinguished. The simulated streams have no congestion window,
+//! selective acknowledgements or timestamps, so these are omitted. A segment can carry 32 KiB, more than Ethernet
+//! allows, and the SYN advertises this as its maximum segment size. The simulator marks keep-alive and window probes
+//! with a flag. They are encoded as in TCP, with the next sequence number minus one.
 
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use ferret_sim::{MachineId, Packet, Word};
 
-/// Where Linux begins to hand out the ports of those who dial.
+/// The first port of the Linux ephemeral port range.
 const DIALLING_PORT_FIRST: u16 = 32_768;
 const DIALLING_PORTS: u64 = 28_232;
-/// Windows are told in units of 8 bytes: that is enough for 512 KiB.
+/// TCP window scale. Windows are advertised in units of 8 bytes, which allows up to 512 KiB.
 const WINDOW_SHIFT: u8 = 3;
 const SEGMENT_BYTES_MAX: u16 = 32 << 10;
 const IP_BYTES: usize = 20;
@@ -25,16 +25,16 @@ const RST: u8 = 4;
 const PSH: u8 = 8;
 const ACK: u8 = 16;
 
-/// The address of a machine in a capture. The simulated machines have none: they dial each other by name.
+/// Returns a synthetic IP address for a machine. Simulated machines have no addresses, because they connect by name.
 pub(super) fn address(machine: MachineId) -> Ipv4Addr {
     Ipv4Addr::from_bits(0x0a00_0001 + machine.0)
 }
 
-/// All connections so far, by the end that dialled.
+/// The connections seen so far, keyed by the endpoint that initiated them.
 #[derive(Default)]
 pub(super) struct Conversations {
     ports: BTreeMap<u64, Ports>,
-    /// By machine: how often it has dialled.
+    /// The number of connections that each machine has initiated.
     dials: BTreeMap<MachineId, u64>,
 }
 
@@ -49,7 +49,7 @@ impl Conversations {
         self.ports.len() as u64
     }
 
-    /// The packet from its IP header on.
+    /// Encodes `packet` as an IPv4 datagram.
     pub(super) fn datagram(&mut self, packet: &Packet) -> Vec<u8> {
         if let Word::Syn { port } = packet.word {
             self.dial(packet, port);
@@ -119,12 +119,12 @@ fn flags(packet: &Packet) -> u8 {
     }
 }
 
-/// The sequence number of an end's SYN: another one for each end there ever is.
+/// Returns the initial sequence number of an endpoint. Each endpoint gets a different number.
 fn initial(end: u64) -> u32 {
     (end as u32).wrapping_mul(0x9e37_79b1)
 }
 
-/// The number of a position: the SYN comes before the first byte.
+/// Converts a stream offset to a sequence number. The SYN uses the number before the first byte.
 fn numbered(end: u64, position: u64) -> u32 {
     initial(end).wrapping_add(1).wrapping_add(position as u32)
 }
@@ -132,7 +132,7 @@ fn numbered(end: u64, position: u64) -> u32 {
 fn sequence(packet: &Packet) -> u32 {
     match packet.word {
         Word::Syn { .. } | Word::SynAck => initial(packet.source),
-        // Who refuses a dial never had a stream.
+        // The sender is refusing a connection, so it has no stream and no sequence number.
         Word::Reset if packet.source == 0 => 0,
         Word::Reset => numbered(packet.source, packet.position),
         Word::Data => numbered(packet.source, packet.position).wrapping_sub(packet.probe.into()),
@@ -142,7 +142,8 @@ fn sequence(packet: &Packet) -> u32 {
 fn acknowledged(packet: &Packet) -> u32 {
     match packet.word {
         Word::Syn { .. } => 0,
-        // A refused dial: what was refused is the SYN, whose own position is the port.
+        // A refused connection acknowledges the SYN. `packet.acknowledged` holds the port number here, so it is
+        // ignored.
         Word::Reset if packet.source == 0 => numbered(packet.destination, 0),
         Word::SynAck | Word::Data | Word::Reset => numbered(packet.destination, packet.acknowledged),
     }
@@ -151,7 +152,7 @@ fn acknowledged(packet: &Packet) -> u32 {
 fn header(from: [u8; 4], to: [u8; 4], length: usize) -> Vec<u8> {
     let mut header = vec![0x45, 0];
     header.extend((length as u16).to_be_bytes());
-    // No identification, for it is never to be fragmented; at most 64 hops.
+    // Identification 0 with the don't-fragment flag set, and a TTL of 64.
     header.extend([0, 0, 0x40, 0, 64, PROTOCOL_TCP, 0, 0]);
     header.extend(from);
     header.extend(to);
@@ -160,7 +161,7 @@ fn header(from: [u8; 4], to: [u8; 4], length: usize) -> Vec<u8> {
     header
 }
 
-/// RFC 1071, over parts of which all but the last have an even length.
+/// Computes the RFC 1071 checksum of `parts`. Every part but the last must have an even length.
 fn checksum(parts: &[&[u8]]) -> u16 {
     let words = parts.iter().flat_map(|part| part.chunks(2));
     let sum: u64 = words.map(|word| u64::from(u16::from_be_bytes([word[0], word.get(1).copied().unwrap_or(0)]))).sum();
@@ -201,7 +202,7 @@ mod tests {
         }
     }
 
-    /// What a receiver reads of a datagram.
+    /// The TCP fields parsed from a datagram.
     #[derive(Debug, PartialEq, Eq)]
     struct Read {
         ports: (u16, u16),
@@ -230,7 +231,7 @@ mod tests {
         }
     }
 
-    /// A conversation after the client's SYN and the node's answer.
+    /// Opens a connection and returns its state, the client's SYN and the node's SYN-ACK.
     fn opened() -> (Conversations, Read, Read) {
         let mut conversations = Conversations::default();
         let syn = packet(CLIENT, (NODE.0, 0), Word::Syn { port: 5672 });
@@ -269,7 +270,7 @@ mod tests {
     fn a_refused_dial_is_answered_with_a_reset_that_acknowledges_the_syn() {
         let mut conversations = Conversations::default();
         let syn = read(&conversations.datagram(&packet(CLIENT, (NODE.0, 0), Word::Syn { port: 5672 })));
-        // As the stack refuses: the acknowledged position is the one of the SYN, which is the port.
+        // The simulated stack refuses a connection by acknowledging the SYN's position field, which holds the port.
         let mut reset = packet((NODE.0, 0), CLIENT, Word::Reset);
         (reset.acknowledged, reset.window_end) = (5672, 0);
         let reset = read(&conversations.datagram(&reset));

@@ -1,9 +1,9 @@
-//! The track of a node's disk: each sync of its log, as the node knows of it.
+//! The track of a node's disk: one slice for each fsync of its log, as observed by the node.
 //!
-//! A log writes and syncs one batch after the other, and each at once. So a sync began when what it made durable came
-//! up, or when the one before it ended, if that was later; it ended when the node was told. What the disk was asked for
-//! and never told (a read, the sync of a file that was closed) is not in the history. Syncs that end at the same time
-//! are one; one of which nothing tells when it came up has no length.
+//! The log writes and fsyncs batches one after another, without delay. An fsync therefore starts when its data was
+//! submitted or when the previous fsync ended, whichever is later. It ends when the node sees it complete. Disk
+//! requests without a reported completion (reads, fsyncs of closed files) are not in the history. Fsyncs that end at
+//! the same time are merged. An fsync with an unknown start has zero length.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,18 @@ use super::trace::{Trace, Track};
 
 pub(super) struct Disk {
     track: Track,
-    /// When the last sync before the present one ended.
+    /// When the previous fsync ended.
     free: u64,
-    /// Since when a new term waits to be written.
+    /// When the node entered a term that is not durable yet.
     given: Option<u64>,
     present: Option<Sync>,
 }
 
-/// A sync, of which more may be told at the time of its end.
+/// An fsync that is not drawn yet, because more completions with the same end time may follow.
 struct Sync {
     from: Option<u64>,
     to: u64,
-    /// By group, how many entries became durable.
+    /// The number of entries that became durable, per group.
     entries: BTreeMap<String, usize>,
 }
 
@@ -33,18 +33,19 @@ impl Disk {
         Self { track, free: 0, given: None, present: None }
     }
 
-    /// A new term came up at `at`.
+    /// Records that the node entered a new term at `at`.
     pub(super) fn given(&mut self, at: u64) {
         self.given.get_or_insert(at);
     }
 
-    /// A sync ended at `at` that made a group's term durable.
+    /// Records an fsync that ended at `at` and made a group's term durable.
     pub(super) fn term_synced(&mut self, trace: &mut Trace, at: u64, group: &str) {
         let since = self.given.take_if(|given| *given < at);
         self.synced(trace, at, (group, 0), since);
     }
 
-    /// A sync ended at `at`; of a group it made so many entries durable, the first of which waited `since` then.
+    /// Records an fsync that ended at `at` and made `entries` entries of `group` durable. The oldest of them was
+    /// appended at `since`.
     pub(super) fn synced(&mut self, trace: &mut Trace, at: u64, (group, entries): (&str, usize), since: Option<u64>) {
         if self.present.as_ref().is_some_and(|present| present.to < at) {
             self.draw(trace);
@@ -54,7 +55,7 @@ impl Disk {
         *present.entries.entry(group.to_owned()).or_default() += entries;
     }
 
-    /// At `at` there is nobody any more to be told of the sync for what waits `since` then.
+    /// Records that the process or the run ended at `at`. Draws an unfinished fsync for any data pending since `since`.
     pub(super) fn cut(&mut self, trace: &mut Trace, at: u64, name: &str, since: Option<u64>) {
         self.draw(trace);
         if let Some(since) = [self.given.take(), since].into_iter().flatten().min() {
@@ -77,14 +78,15 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    /// The slices that a disk leaves: name, from and to in milliseconds, entries of the group `orders`.
+    /// Runs `record` on a new disk and returns its slices: name, start and end in milliseconds, and entry count of the
+    /// group `orders`.
     fn drawn(tell: impl FnOnce(&mut Disk, &mut Trace)) -> Vec<(String, u64, u64, u64)> {
         let mut trace = Trace::default();
         let process = trace.process("n1");
         let mut disk = Disk::new(trace.track(process, "disk"));
         tell(&mut disk, &mut trace);
         let mut out = Vec::new();
-        trace.write(&mut out, &json!({})).expect("memory takes everything");
+        trace.write(&mut out, &json!({})).expect("writing to a Vec cannot fail");
         let written: serde_json::Value = serde_json::from_slice(&out).expect("it is JSON");
         let slices = written["traceEvents"].as_array().expect("a list").iter().filter(|event| event["ph"] == "X");
         let number = |value: &serde_json::Value| value.as_u64().unwrap_or(0);

@@ -1,9 +1,11 @@
-//! A run as a trace for Perfetto or Chrome's `about:tracing`: what each node, client and disk did when, and the faults.
+//! Exports a run as a trace for Perfetto or Chrome's `about:tracing`.
 //!
-//! One process for the run (its phases, faults and violations), one for each node (whether it runs, each sync of its
-//! disk, what it leads, how long its log waits for its disk, commit indexes), one for each client (its connections;
-//! each publish until its outcome, each delivery until it is settled). Publishes and deliveries are pipelined, so they
-//! are asynchronous spans. Times count from the start of the run.
+//! The trace has one process for:
+//! - the run: phases, faults and violations;
+//! - each node: uptime, fsyncs, leadership, the time that its log waits for the disk, and commit indexes;
+//! - each client: connections, each publish until its outcome, and each delivery until it is settled.
+//!
+//! Publishes and deliveries are pipelined, so they are asynchronous spans. Times count from the start of the run.
 
 mod disk;
 mod node;
@@ -18,10 +20,10 @@ use serde_json::json;
 
 use self::trace::{Process, Trace, Track};
 
-/// Writes the trace; returns how many events it has.
+/// Writes the trace and returns the number of events.
 ///
 /// # Errors
-/// Those of `out`.
+/// Fails if writing to `out` fails.
 pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::Result<u64> {
     let mut trace = Trace::default();
     run(&mut trace, record);
@@ -38,7 +40,7 @@ pub fn write(out: &mut dyn Write, record: &RunRecord, history: &History) -> io::
     trace.write(out, &about)
 }
 
-/// Phases, faults, violations.
+/// Adds the tracks for the run's phases, faults and violations.
 fn run(trace: &mut Trace, record: &RunRecord) {
     let timeline = &record.timeline;
     let process = trace.process("run");
@@ -69,7 +71,7 @@ fn run(trace: &mut Trace, record: &RunRecord) {
     }
 }
 
-/// Adds slices that follow one another: each ends at its end, or where the next begins, or where the run ends.
+/// Adds consecutive slices to a track. A slice is cut short where the next slice starts or the run ends.
 fn slices(trace: &mut Trace, track: Track, spans: impl Iterator<Item = (u64, Option<u64>, String)>, end: u64) {
     let mut spans = spans.peekable();
     while let Some((from, to, name)) = spans.next() {

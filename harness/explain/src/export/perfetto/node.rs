@@ -12,22 +12,22 @@ use super::{
     trace::{Process, Trace, Track},
 };
 
-/// What a group does on a node.
+/// The track and the pending writes of one Raft group on one node.
 struct Replica {
     track: Track,
     name: String,
-    /// Entries that are not known to be durable, with the time since when.
+    /// The index and append time of each entry not yet known to be durable.
     undurable: VecDeque<(u64, u64)>,
 }
 
 struct Node {
     process: Process,
-    /// Whether it runs.
+    /// The track that shows whether the node is up or down.
     life: Track,
     disk: Disk,
-    /// By group.
+    /// The node's replicas, indexed by group.
     replicas: Vec<Replica>,
-    /// Times at which its process ended, the next first.
+    /// The remaining times at which the node's process exited, earliest first.
     ends: VecDeque<u64>,
 }
 
@@ -50,7 +50,7 @@ fn node(trace: &mut Trace, record: &RunRecord, log: &EventLog, (name, first_up):
     let timeline = &record.timeline;
     let process = trace.process(name);
     let life = trace.track(process, "process");
-    // A spare begins later, or never.
+    // A spare node starts later, or never.
     let mut spans: Vec<(u64, Option<u64>, String)> =
         first_up.map(|at| (at, None, "up".to_owned())).into_iter().collect();
     let mut ends = VecDeque::new();
@@ -82,7 +82,7 @@ impl Node {
         let track = replica.track;
         match event.kind {
             ReplicaKind::Appended => {
-                // An entry takes the place of all from its index on.
+                // An appended entry replaces all entries at or after its index.
                 replica.undurable.retain(|(index, _)| *index < event.what);
                 replica.undurable.push_back((event.what, at));
             }
@@ -132,7 +132,7 @@ impl Node {
         }
     }
 
-    /// The process ends: nothing waits any more, and a sync that was under way comes to nothing.
+    /// Handles a process exit: discards the pending entries and marks any fsync in progress as interrupted.
     fn cut(&mut self, trace: &mut Trace, at: u64) {
         let waiting = self.replicas.iter().filter_map(|replica| replica.undurable.front());
         self.disk.cut(trace, at, "sync, cut off", waiting.map(|(_, since)| *since).min());
@@ -156,7 +156,7 @@ mod tests {
         ReplicaEvent { at_ns, node: 0, group: 0, kind, what, more: 1 }
     }
 
-    /// The spans of the disk for these events, of a node whose process ends at `end`: from, to, entries.
+    /// Returns the disk wait spans (start, end, entry count) for `events` on a node whose process exits at `end`.
     fn waits(events: &[ReplicaEvent], end: u64) -> Vec<(u64, u64, u64)> {
         let mut trace = Trace::default();
         let process = trace.process("n1");
@@ -166,7 +166,7 @@ mod tests {
         let mut node = Node { process, life, disk, replicas: vec![replica], ends: VecDeque::from([end]) };
         events.iter().for_each(|event| node.see(&mut trace, event));
         let mut out = Vec::new();
-        trace.write(&mut out, &json!({})).expect("memory takes everything");
+        trace.write(&mut out, &json!({})).expect("writing to a Vec cannot fail");
         let written: serde_json::Value = serde_json::from_slice(&out).expect("it is JSON");
         let mut spans: BTreeMap<u64, (u64, u64, u64)> = BTreeMap::new();
         for event in written["traceEvents"].as_array().expect("a list") {

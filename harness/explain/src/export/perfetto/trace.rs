@@ -1,34 +1,35 @@
-//! The trace event format, as far as it is needed here, and its rules.
+//! Writes the subset of the Chrome trace event format that the export needs.
 //!
-//! Complete slices of one track (a process's thread) must nest or keep apart. So what may overlap is a *span*: a pair
-//! of asynchronous events with a number of its own; viewers draw spans of one process and name together, in as many
-//! rows as it takes. Times are whole microseconds, which virtual time's steps of a millisecond lose nothing by, so that
-//! no rounding can make neighbours overlap.
+//! Complete slices on one track (a thread of a process) must nest or be disjoint. An interval that may overlap others
+//! is therefore written as a *span*: a pair of asynchronous events with a unique id. Viewers group spans by process and
+//! name, in as many rows as needed. Times are whole microseconds. Virtual time advances in steps of a millisecond, so
+//! no precision is lost and rounding cannot make adjacent slices overlap.
 
 use std::{collections::BTreeMap, io, io::Write};
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
-/// A group of tracks: a node, a client.
+/// A group of tracks, such as the tracks of one node or client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(transparent)]
 pub(super) struct Process(u32);
 
-/// A line of slices and instants.
+/// One row of slices and instant events in the viewer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Track {
     process: Process,
     thread: u32,
 }
 
-/// The number of a span within its process.
+/// The id of a span within its process.
 #[derive(Clone, Copy, Debug, Serialize)]
 struct Local {
     local: u64,
 }
 
-/// What belongs to a process and to no track of its own still names one: viewers take thread 0 for the idle one.
+/// The thread id for events that belong to a process but to no track. It is not 0, because viewers treat thread 0 as
+/// the idle thread.
 const ANY_THREAD: u32 = 1;
 
 #[derive(Serialize)]
@@ -39,14 +40,14 @@ struct Event {
     cat: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     id2: Option<Local>,
-    /// Metadata has no time.
+    /// The timestamp in microseconds. `None` for metadata events.
     #[serde(skip_serializing_if = "Option::is_none")]
     ts: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     dur: Option<u64>,
     pid: Process,
     tid: u32,
-    /// How far an instant is to be seen.
+    /// The scope of an instant event: `t` for its thread, `g` for global.
     #[serde(skip_serializing_if = "Option::is_none")]
     s: Option<char>,
     #[serde(skip_serializing_if = "Value::is_null")]
@@ -56,7 +57,7 @@ struct Event {
 #[derive(Default)]
 pub(super) struct Trace {
     events: Vec<Event>,
-    /// By process: how many threads it has.
+    /// The number of threads in each process.
     processes: Vec<u32>,
     spans: u64,
     /// Where the last slice of each track ends.
@@ -108,12 +109,12 @@ impl Trace {
         self.events.last_mut().expect("just pushed")
     }
 
-    /// Whether a slice that begins at `from_ns` would meet no other on this track.
+    /// Returns whether a slice can start at `from_ns` without overlapping another slice on this track.
     pub(super) fn is_free(&self, track: Track, from_ns: u64) -> bool {
         self.ends.get(&track).is_none_or(|end| *end <= micros(from_ns))
     }
 
-    /// A slice, which begins no earlier than the one before on its track has ended.
+    /// Adds a slice. It must not start before the previous slice on its track has ended.
     pub(super) fn slice(&mut self, track: Track, name: &str, (from_ns, to_ns): (u64, u64), args: Value) {
         debug_assert!(self.is_free(track, from_ns) && from_ns <= to_ns, "`{name}` overlaps the slice before it");
         self.ends.insert(track, micros(to_ns));
@@ -121,7 +122,7 @@ impl Trace {
         self.add('X', track, name, from_ns, args).dur = Some(length);
     }
 
-    /// A slice that may overlap any other.
+    /// Adds an asynchronous span, which may overlap other spans.
     pub(super) fn span(
         &mut self,
         process: Process,
@@ -141,7 +142,7 @@ impl Trace {
         self.add('i', track, name, at_ns, args).s = Some('t');
     }
 
-    /// An instant to be seen across all tracks.
+    /// Adds an instant event that is drawn across all tracks.
     pub(super) fn mark(&mut self, track: Track, name: &str, at_ns: u64, args: Value) {
         self.add('i', track, name, at_ns, args).s = Some('g');
     }
@@ -150,7 +151,7 @@ impl Trace {
         self.add('C', Track { process, thread: ANY_THREAD }, name, at_ns, json!({ "value": value }));
     }
 
-    /// Writes everything in order of time; returns how many events that was, without names of tracks.
+    /// Writes all events in time order. Returns their number, not counting metadata events.
     pub(super) fn write(mut self, out: &mut dyn Write, about: &Value) -> io::Result<u64> {
         self.events.sort_by_key(|event| event.ts);
         write!(out, "{{\"displayTimeUnit\":\"ms\",\"otherData\":{about},\"traceEvents\":[")?;

@@ -1,4 +1,5 @@
-//! The promises that the broker makes to every application.
+//! Checks the broker's guarantees to an application: no loss, no phantom messages, no unflagged duplicates, and
+//! liveness.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +94,8 @@ fn duplicates(ledger: &Ledger<'_>) -> InvariantResult {
     )
 }
 
-/// Each publish gets its answer within the bound, counted while no fault is active and its connection is not blocked.
+/// Checks that the broker acks or nacks each publish within the liveness bound. Time does not count while a fault is
+/// active or the connection is blocked.
 fn liveness(Evidence { recording, disturbances, .. }: &Evidence<'_>, ending: Ending) -> InvariantResult {
     let cases = recording.publishes.iter().enumerate().filter_map(|(index, publish)| {
         let (from, to) = (publish.awaited?, publish.answer.map_or(ending.at, |(at, _)| at));

@@ -14,7 +14,8 @@ use crate::app::{
 
 /// A consumer may still be working on a message for this long after its delivery.
 const WORK: Time = SECOND;
-/// A message is poison after this many deliveries in one stay, or twice as many in a retry loop.
+/// A message is poison after this many deliveries without leaving its queue, or after twice as many rounds of a
+/// dead-letter retry loop.
 const POISON_DELIVERIES: usize = 10;
 
 pub(super) fn check(ledger: &Ledger<'_>) -> [InvariantResult; 4] {
@@ -57,7 +58,8 @@ fn acks(ledger: &Ledger<'_>) -> InvariantResult {
     )
 }
 
-/// Workers on one queue always overtake each other. That is a mistake only with a single active consumer.
+/// Checks that messages are acked in publish order. Applies only to queues with a single active consumer, because
+/// competing consumers always finish out of order.
 fn order(Evidence { recording, topology, .. }: &Evidence<'_>) -> InvariantResult {
     let ordered = recording
         .consumed()
@@ -149,7 +151,7 @@ fn drops(ledger: &Ledger<'_>) -> InvariantResult {
         matches!(outcome, Outcome::Discarded(_) | Outcome::Removed(RemovalCause::OwnerLost | RemovalCause::Unused))
     });
     dropped.retain(|(account, entry)| match entry.outcome {
-        // `app-poison` reports these.
+        // `app-poison` reports the messages that were delivered before they reached the limit.
         Outcome::Discarded(Discard::DeliveryLimit) => entry.deliveries == 0,
         _ => account.publish.confirms,
     });

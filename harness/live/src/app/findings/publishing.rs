@@ -54,7 +54,8 @@ impl<'a> Copies<'a> {
         copies
     }
 
-    /// The last later publish of the same message. An error if equal bodies hide whether there is one.
+    /// Returns the index of the last retry of this publish, if any. Fails if too many messages have the same body to
+    /// recognise a retry.
     fn retry(&self, ledger: &'a Ledger<'_>, account: &'a Account<'_>) -> Result<Option<usize>, ()> {
         let (publish, is_later) = (account.publish, |index: &usize| *index > account.index);
         if let Some(index) =
@@ -76,7 +77,7 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// Reports those of `failed` that were not published again.
+/// Reports the messages in `failed` that were not published again.
 fn not_retried<'a>(
     result: InvariantResult,
     (ledger, copies, ending): (&'a Ledger<'_>, &Copies<'a>, Ending),

@@ -25,14 +25,15 @@ const NOT_FOUND: u16 = 404;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Work<'a> {
-    /// Publishes to an exchange. For the default exchange, the queue follows, unless it is a reply queue.
+    /// Publishes to an exchange. For the default exchange, the second field is the queue name, unless the queue is a
+    /// reply queue.
     Publishes(&'a Name, &'a str),
     Consumes(QueueId),
-    /// Consumes from a temporary queue in this virtual host. Its successor can have another name.
+    /// Consumes from a temporary queue in this virtual host. The queue can have another name after a reconnect.
     Subscribes(&'a str),
 }
 
-/// One connection's part in a [`Work`].
+/// The operations that one connection performed for one [`Work`].
 struct Activity<'a> {
     /// The channel of the last operation.
     channel: ChannelId,
@@ -41,7 +42,7 @@ struct Activity<'a> {
     first: Time,
     last: Time,
     operations: u64,
-    /// It is a `basic.consume`, which lasts until it ends.
+    /// The activity is a `basic.consume` subscription, not a series of publishes or gets.
     is_standing: bool,
     end: Option<&'a (Time, End)>,
 }
@@ -314,7 +315,8 @@ fn closed_before_work(evidence: &Evidence<'_>, activities: &Activities<'_>, ende
     abandoned.map(|(channel, (at, end))| Case { at: *at, channel, text: interruption(end) }).collect()
 }
 
-/// Clients must wait between failed attempts to connect. Successful ones, as of a pool, do not count.
+/// Checks that clients back off between failed connection attempts. Successful attempts, such as those of a connection
+/// pool, do not count.
 fn backoff(recording: &Recording) -> InvariantResult {
     let ends = application(recording).filter_map(|connection| Some((connection.end.as_ref()?.0, -1)));
     let mut changes: Vec<(Time, isize)> =

@@ -17,7 +17,7 @@ const BACKLOG_AGE: Time = 5 * SECOND;
 const WARM_UP: Time = SECOND;
 /// The rate or the prefetch must fall by at least this factor.
 const FACTOR: f64 = 4.0;
-/// A rate is known from this many deliveries.
+/// The minimum number of deliveries needed to estimate a rate.
 const SAMPLE_MIN: usize = 20;
 
 pub(super) fn check(evidence: &Evidence<'_>, ended: Time) -> InvariantResult {
@@ -100,7 +100,7 @@ fn slowdown(
     Some(Case { at: from, channel: consumer.channel, text })
 }
 
-/// `u16::MAX` without a limit.
+/// Returns the consumer's effective prefetch at time `at`, or `u16::MAX` if it is unlimited.
 fn prefetch(recording: &Recording, consumer: &Consumer, at: Time) -> u16 {
     let shared = recording.channel(consumer.channel).shared_prefetch.iter().rfind(|(since, _)| *since <= at);
     shared

@@ -19,9 +19,10 @@ const DELIVERY_TIMEOUT: Time = 2 * SECOND;
 
 #[derive(Default)]
 struct QueueProofs {
-    /// `(since, at)`: the queue lacked at `at` the undelivered messages that had entered by `since`. Sorted by both.
+    /// Proofs from empty gets, as `(since, at)`: no undelivered message that had entered by `since` was still in the
+    /// queue at `at`. Sorted by both times.
     empty: Vec<(Time, Time)>,
-    /// Like `empty`, for the messages of one priority.
+    /// Proofs from the delivery of a later message, by priority. They have the same form as in `empty`.
     overtaken: BTreeMap<Option<u8>, Vec<(Time, Time)>>,
     /// Undisturbed intervals of at least [`DELIVERY_TIMEOUT`] with an idle consumer.
     idle: Intervals,

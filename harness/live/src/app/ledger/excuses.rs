@@ -23,14 +23,14 @@ pub struct Missing {
     pub expiration: Option<Time>,
     /// The number of its deliveries, and the time of the last one.
     pub delivered: Option<(u64, Time)>,
-    /// It had left the queue by this time.
+    /// The message had left the queue by this time.
     pub gone: Time,
 }
 
 pub struct Excuses<'a> {
     evidence: &'a Evidence<'a>,
     pub absence: &'a Absence,
-    /// For queues with a length limit. `None` in the first pass.
+    /// The estimated contents of each queue that has a length limit. `None` in the first pass.
     contents: Option<BTreeMap<QueueId, Contents>>,
     /// The number of messages that each removal of a queue has explained.
     explained: BTreeMap<(QueueId, usize), u32>,
@@ -61,7 +61,8 @@ impl<'a> Excuses<'a> {
         }
     }
 
-    /// Each reason for which the queue may have given up the message, with its earliest time. The earliest is first.
+    /// Returns each reason for which the queue may have discarded the message, with the earliest possible time. Sorted
+    /// by time.
     pub fn discards(&self, missing: &Missing, rules: &QueueRules) -> Vec<(Time, Discard)> {
         let (deliveries, last_seen) = missing.delivered.unwrap_or((0, missing.entered.0));
         let ttl = rules.ttl.into_iter().chain(missing.expiration).min();
@@ -127,7 +128,7 @@ impl<'a> Excuses<'a> {
 
 /// An upper bound on the contents of a queue with a length limit.
 struct Contents {
-    /// By publish: when enough messages can have been behind it to push it out.
+    /// For each publish, the earliest time at which later messages can have pushed it out of the queue.
     pushed_out: BTreeMap<usize, Option<Time>>,
     /// The times of the arrivals that can have exceeded the limit.
     overfull: Vec<Time>,

@@ -22,7 +22,7 @@ struct Stay<'a> {
     deliveries: Vec<&'a Delivery>,
     /// The entries of `x-death` that the publisher did not send itself.
     deaths: Vec<&'a Death>,
-    /// It is a copy that the publish was routed to.
+    /// The publish was routed to this queue directly, not through dead-lettering.
     is_direct: bool,
     /// The queue had delivered the message before, and no consumer had rejected it.
     repeats: bool,
@@ -35,9 +35,10 @@ struct Arrival<'r> {
     certainty: Certainty,
     window: Window,
     keys: Vec<&'r str>,
-    /// The queue that dead-lettered it.
+    /// The queue that dead-lettered the message.
     from: Option<QueueId>,
-    /// The queues that it has passed since the last rejection. The broker drops a message that enters one again.
+    /// The queues that the message has passed through since its last rejection. The broker drops a message that
+    /// re-enters one of them.
     passed: Vec<QueueId>,
 }
 
@@ -74,7 +75,8 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
             while let Some((arrival, stay)) = follower.matched.pop_front() {
                 follower.settle(&arrival, &stay.deliveries);
             }
-            // A binding or a dead-letter exchange that Ferret does not know has brought it here.
+            // An unmatched stay means that the message arrived through a binding or dead-letter exchange that Ferret
+            // does not know.
             let Some(stay) = follower.stays.pop_front() else { break };
             let first = stay.deliveries[0];
             if stay.repeats && stay.deaths.is_empty() {
@@ -115,7 +117,8 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
                     Some(from) => !stay.is_direct && (stay.deaths.is_empty() || self.death_in(stay, from).is_some()),
                 }
         };
-        // In a retry loop, an earlier stay elsewhere shows that this round passed the queue unseen.
+        // In a retry loop, the `x-death` header of a delivery from another queue can show that the message passed
+        // through this queue undelivered.
         let passed = |stay: &Stay<'_>| arrival.from.is_some() && self.death_in(stay, arrival.queue).is_some();
         let next = self.stays.iter().position(|stay| fits(stay) || passed(stay)).filter(|at| fits(&self.stays[*at]));
         match next.and_then(|at| self.stays.remove(at)) {
@@ -143,7 +146,7 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
             }
             _ if was_acked => Outcome::Acked,
             Some(_) if !deliveries.iter().any(is_drained) => return self.explain(arrival, deliveries),
-            // The drain found it, or a consumer still holds it.
+            // The drain found the message, or a consumer still holds it.
             _ => Outcome::Queued,
         };
         self.push(arrival, deliveries, outcome);
@@ -203,7 +206,7 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
             entered: arrival.window,
             is_dead_letter: arrival.from.is_some(),
             priority: self.routed.properties.priority,
-            // Dead-lettering removes the property.
+            // Dead-lettering removes the `expiration` property.
             expiration: self.routed.properties.expiration.filter(|_| arrival.from.is_none()),
             delivered: deliveries
                 .last()
@@ -212,7 +215,8 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
         }
     }
 
-    /// A missing copy without an excuse is lost, unless Ferret lacks the knowledge to say so.
+    /// Returns the outcome of a missing message that no queue rule explains: lost, or unchecked if Ferret cannot prove
+    /// the loss.
     fn unexcused(&self, arrival: &Arrival<'r>, missing: &Missing) -> Outcome {
         let (recording, rules) = (self.evidence.recording, self.rules(arrival));
         let name = recording.queue(arrival.queue);
@@ -246,7 +250,7 @@ impl<'a, 'e, 'r> Follower<'a, 'e, 'r> {
         })
     }
 
-    /// Records that the queue gave up the copy within `window`, and follows the dead letter.
+    /// Records that the queue discarded the message within `window`, and follows the dead letter.
     fn discard(&mut self, arrival: &Arrival<'r>, deliveries: &[&Delivery], why: Discard, window: Window) {
         let (position, unmatched, rules) = (self.entries.len(), self.stays.len(), self.rules(arrival));
         let was_seen_later = self.stays.iter().any(|stay| self.death_in(stay, arrival.queue).is_some());

@@ -13,7 +13,8 @@ use crate::app::{
     topology::Certainty,
 };
 
-/// For each kind of message: the largest set of unexplained queues that one of them reached, and when.
+/// For each combination of address and routing headers: the largest set of queues that a message reached without a
+/// known binding, and when it was published.
 #[derive(Default)]
 pub struct InferredRoutes<'a>(BTreeMap<(&'a Address, String), (BTreeSet<QueueId>, Time)>);
 

@@ -29,24 +29,24 @@ pub struct Evidence<'a> {
 
 pub struct Ledger<'a> {
     pub evidence: &'a Evidence<'a>,
-    /// One for each publish, in the same order.
+    /// One account for each publish, in publish order.
     pub accounts: Vec<Account<'a>>,
 }
 
-/// One publish.
+/// One publish, with its deliveries and its outcome in each queue.
 pub struct Account<'a> {
     pub index: usize,
     pub publish: &'a Publish,
     pub persistent: bool,
     pub message_id: Option<String>,
     pub deliveries: Vec<&'a Delivery>,
-    /// At least one. A dead letter follows the entry that it came from.
+    /// The outcome in each queue. Never empty. The entry of a dead letter follows the entry of its source queue.
     pub entries: Vec<Entry>,
     /// A repeated delivery without the `redelivered` flag.
     pub duplicate: Option<&'a Delivery>,
 }
 
-/// One stay of a message in one queue.
+/// The passage of a message through one queue, and its outcome there.
 pub struct Entry {
     /// `None` if the message reached no known queue.
     pub queue: Option<QueueId>,
@@ -54,7 +54,7 @@ pub struct Entry {
     pub entered: Window,
     /// The number of deliveries to the application.
     pub deliveries: usize,
-    /// When a client acked or rejected it, or `NEVER`.
+    /// When a client acked or rejected the message, or `NEVER`.
     pub settled: Time,
     pub outcome: Outcome,
 }
@@ -74,11 +74,11 @@ pub enum Outcome {
     Discarded(Discard),
     Removed(RemovalCause),
     Lost(Loss),
-    /// The reason, and how the user can make it checkable.
+    /// The outcome could not be determined. The text gives the reason and the remedy.
     Unchecked(String),
 }
 
-/// Why a queue gives up a message.
+/// Why a queue discards or dead-letters a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Discard {
     Rejected,
@@ -91,7 +91,7 @@ pub enum Discard {
 pub enum Loss {
     Confirmed,
     WithoutConfirms,
-    /// It can have been on its way to a consumer with automatic acks when that consumer ended.
+    /// The message may have been in flight to a consumer with automatic acks when that consumer ended.
     AutoAck,
 }
 
@@ -135,7 +135,7 @@ struct Routed<'a> {
     publish: &'a Publish,
     properties: Properties,
     route: Route,
-    /// When it entered its queues.
+    /// The earliest and latest time at which the message entered its queues.
     window: Window,
 }
 

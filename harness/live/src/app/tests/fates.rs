@@ -1,4 +1,5 @@
-//! Each excuse has a conversation that it explains, and a near twin in which the message is lost.
+//! Tests each rule that explains a missing message with two similar AMQP scripts: in one the rule applies, and in the
+//! other the message is lost.
 
 use amq_protocol::protocol::{AMQPClass, queue, tx::AMQPMethod as Tx};
 use ferret_history::QueueId;

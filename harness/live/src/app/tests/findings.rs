@@ -1,4 +1,4 @@
-//! Each finding has a conversation that shows it, and a near twin that does not.
+//! Tests each finding with two similar AMQP scripts: one triggers the finding, and the other does not.
 
 use amq_protocol::protocol::{AMQPClass, basic, basic::AMQPMethod as Basic, channel};
 use serde_json::{Value, json};

@@ -1,6 +1,7 @@
 //! Generates small correct applications and runs them through the recorder against a real Warren node.
 //!
-//! Each must balance without a finding. When one of its messages is removed behind the proxy, that one must be lost.
+//! The ledger must account for every message without a finding. A message that is then removed without passing through
+//! the proxy must be reported as lost.
 
 use std::{cell::Cell, collections::BTreeMap, net::TcpListener, rc::Rc, time::Duration};
 
@@ -178,7 +179,8 @@ impl Application {
         }
     }
 
-    /// Publishes one more message to a queue, and takes it out behind the proxy.
+    /// Publishes one more message, and removes it from its queue over an unrecorded connection. Returns the index of
+    /// the publish.
     async fn lose_one(&mut self, recorder: &Recorder, address: &str) -> Result<usize, Failure> {
         let lasting: Vec<_> = self.queues.iter().filter(|(_, lasts)| *lasts).map(|(name, _)| name.clone()).collect();
         let (exchange, key, headers) = (self.pick(&self.exchanges.clone()), self.pick(&KEYS), self.headers());

@@ -106,7 +106,7 @@ fn frame(method: &AMQPClass) -> Vec<u8> {
     frame
 }
 
-/// Each frame takes a microsecond. Steps apply to the current connection.
+/// A scripted exchange of AMQP frames. Each frame takes a microsecond. Steps apply to the current connection.
 pub struct Script {
     pub recorder: Rc<Recorder>,
     pub current: usize,
@@ -206,7 +206,7 @@ impl Script {
         self.feed(false, &frame(&method))
     }
 
-    /// A request and its answer.
+    /// Sends a topology request and the broker's reply.
     pub fn change(&mut self, method: AMQPClass) -> &mut Self {
         self.client(method).broker(AMQPClass::Queue(queue::AMQPMethod::BindOk(Default::default())))
     }

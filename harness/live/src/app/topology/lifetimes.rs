@@ -7,9 +7,9 @@ pub type Window = (Time, Time);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Certainty {
-    /// A concurrent change decides it.
+    /// The object was being created or removed concurrently, so it may or may not have existed.
     Racing,
-    /// It was created past the proxy, at an unknown time.
+    /// The object was created at an unknown time by a client that bypassed the proxy.
     Unobserved,
     Certain,
 }

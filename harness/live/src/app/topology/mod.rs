@@ -138,9 +138,9 @@ pub enum RemovalCause {
     Delete,
     /// The owner of an exclusive queue, or the last consumer of an auto-delete queue, has left.
     OwnerLeft,
-    /// That client lost its connection or channel.
+    /// The owner of an exclusive queue, or the last consumer of an auto-delete queue, lost its connection or channel.
     OwnerLost,
-    /// `x-expires`.
+    /// The queue was unused for longer than its `x-expires`.
     Unused,
 }
 
@@ -167,10 +167,10 @@ pub struct Topology<'a> {
     bindings: Vec<Lifetimes<&'a Table>>,
     /// When the application removed a binding or an exchange.
     unbinds: BTreeSet<Time>,
-    /// An exchange that is not known does not exist.
+    /// The list of exchanges is complete, so an unknown exchange does not exist.
     knows_all_exchanges: bool,
     unknown_rules: QueueRules,
-    /// The broker's definitions are known, so its policies are.
+    /// The broker's definitions, including its policies, are known.
     pub has_definitions: bool,
 }
 
@@ -179,7 +179,7 @@ impl Topology<'_> {
         self.queues[queue.0 as usize].lifetimes.value(at).unwrap_or(&self.unknown_rules)
     }
 
-    /// In the order of time.
+    /// Returns the purges and deletions of `queue` in chronological order.
     pub fn removals(&self, queue: QueueId) -> &[Removal] {
         &self.queues[queue.0 as usize].removals
     }

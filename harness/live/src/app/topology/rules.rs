@@ -20,7 +20,7 @@ const DEFAULT_DELIVERY_LIMIT: u64 = 20;
 pub struct QueueRules {
     /// The queue's declaration is known. Otherwise any rule may apply.
     pub known: bool,
-    /// Its policy changed at an unknown time during the run. The other fields ignore that policy.
+    /// The queue's policy changed at an unknown time during the run. The other fields ignore that policy.
     pub policy_changed: bool,
     /// `classic`, `quorum` or `stream`.
     pub kind: String,
@@ -55,7 +55,7 @@ impl QueueRules {
 
 #[derive(Clone, Default)]
 pub struct ExchangeRules {
-    /// `None` for the type of a plugin.
+    /// `None` for an exchange type that a plugin provides.
     pub kind: Option<ExchangeKind>,
     pub delays: bool,
     pub alternate: Option<Name>,
@@ -66,7 +66,7 @@ struct Policy {
     vhost: String,
     pattern: Regex,
     applies_to: String,
-    /// The number of the export that has it.
+    /// The index of the definitions export that contains the policy.
     export: usize,
     priority: i64,
     definition: Value,

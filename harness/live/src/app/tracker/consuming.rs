@@ -21,7 +21,7 @@ pub struct Consuming {
     consumers: BTreeMap<String, usize>,
     attaching: VecDeque<usize>,
     getting: VecDeque<usize>,
-    /// A delivery whose content header is due.
+    /// A delivery whose content header has not arrived yet.
     incoming: Option<Delivery>,
     /// By delivery tag.
     unsettled: BTreeMap<u64, usize>,
@@ -146,7 +146,7 @@ impl Consuming {
     pub(super) fn header(&mut self, cx: &mut Context<'_>, publish: Option<usize>, properties: &[u8]) {
         let Some(mut delivery) = self.incoming.take() else { return };
         delivery.publish = publish;
-        // Most deliveries have neither header, and parsing is slow.
+        // Most deliveries have neither `x-death` nor `x-delivery-count`, and parsing is slow.
         if properties.windows(4).any(|bytes| bytes == b"x-de") {
             let properties = Properties::decode(properties);
             delivery.deaths = properties.deaths();

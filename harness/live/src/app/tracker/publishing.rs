@@ -26,11 +26,12 @@ pub struct Publishing {
     committing: VecDeque<Vec<usize>>,
     /// Consecutive publishes share their address.
     address: Option<Rc<Address>>,
-    /// The `mandatory` flag of a publish whose content header is due.
+    /// The `mandatory` flag of a publish whose content header has not arrived yet.
     begun: Option<bool>,
     /// The publish that body frames belong to.
     sending: Option<usize>,
-    /// A `basic.return`. Only its content header shows whether the application asked for it.
+    /// A buffered `basic.return` frame. The content header that follows identifies the publish, and so shows whether
+    /// the application set `mandatory`.
     held_return: Option<Vec<u8>>,
     /// The current content from the broker is a return that only the proxy asked for.
     pub hides_content: bool,

@@ -1,4 +1,4 @@
-//! The clients of a drawn queue, each group with habits of its own.
+//! Generates client groups with random options for a generated queue.
 
 use rand::RngExt;
 use toml_edit::{InlineTable, Value};
@@ -9,11 +9,12 @@ use crate::swarm::{
     draw::{table, time},
 };
 
-/// Messages a second of a group that bursts.
+/// The total publish rate of a group during a burst, in messages per second.
 const BURST: u64 = 300;
 
 impl Workloads<'_> {
-    /// A group on all nodes, or a few clients on one; and how many they are.
+    /// Creates the table of a client group that is spread over the nodes or pinned to one. Returns the table and the
+    /// number of clients.
     fn group(&mut self, stem: &str, queue: &Queue) -> (InlineTable, u64) {
         let mut keys = table([("name", self.name(stem).into()), ("queue", queue.name.as_str().into())]);
         let plan = self.plan;
@@ -27,7 +28,8 @@ impl Workloads<'_> {
         (keys, count)
     }
 
-    /// `route`: the keys that lead their messages to the queue.
+    /// Adds a steady publisher group, and sometimes a bursting one. `route` holds the TOML keys that route their
+    /// messages to `queue`.
     pub(super) fn publishers(&mut self, queue: &Queue, route: &InlineTable) {
         for bursts in [false, true] {
             if bursts && self.rng.coin() {
@@ -61,14 +63,14 @@ impl Workloads<'_> {
         self.maybe(8, keys, "transactions", |_| true);
         self.maybe(8, keys, "bcc", |_| true);
         let expires = self.maybe(10, keys, "expires", |rng| time(rng.doubling(200, 4_000)));
-        // Messages with properties have headers, an expiration and a priority of their own making.
+        // `properties` generates its own headers, expiration and priority, so it excludes those keys.
         let properties = !expires && !keys.contains_key("headers") && self.maybe(4, keys, "properties", |_| true);
         if queue.has_priorities && !properties {
             keys.insert("priority", self.rng.random_range(0..=5i64).into());
         }
     }
 
-    /// Large messages that come faster than they go.
+    /// Adds clients that publish large messages faster than they are consumed.
     pub(super) fn bulk(&mut self, queue: &Queue) {
         let (mut keys, count) = self.group("pub", queue);
         let start = self.plan.moment(&mut self.rng).saturating_sub(1_000).max(1);
@@ -81,14 +83,14 @@ impl Workloads<'_> {
         self.add("consumers", keys);
     }
 
-    /// Whoever takes from the queue, which may be nobody.
+    /// Adds up to two groups of consumers or getters for the queue, possibly none.
     pub(super) fn takers(&mut self, queue: &Queue) {
         for _ in 0..self.rng.pick([0, 1, 1, 1, 2, 2, 2, 2]) {
             if self.rng.one_in(5) { self.getters(queue) } else { self.consumers(queue) }
         }
     }
 
-    /// They take what comes, and ack it.
+    /// Adds consumers that ack every message.
     pub(super) fn steady_consumers(&mut self, queue: &Queue) {
         let (mut keys, _) = self.group("con", queue);
         if self.maybe(3, &mut keys, "work", |rng| rng.times(50, 1_000)) {
@@ -142,7 +144,7 @@ impl Workloads<'_> {
         if one_by_one && self.rng.coin() && work.is_some() {
             keys.insert("any-order", true.into());
         }
-        // A channel commits one after the other, and does nothing else meanwhile.
+        // Each commit blocks the channel, so use transactions only with a small prefetch.
         let commits = (1..=3).contains(&prefetch) && self.maybe(3, keys, "transactions", |_| true);
         let mut shares = false;
         if prefetch > 0 && !self.shared.is_empty() {
@@ -155,7 +157,8 @@ impl Workloads<'_> {
         }
     }
 
-    /// What is deleted or unbound is made again by the next requests. `exchange`: where the queue is bound.
+    /// Adds an admin group whose deletes and unbinds are undone by later requests. `exchange` is the exchange that the
+    /// queue is bound to.
     pub(super) fn admins(&mut self, queue: &Queue, exchange: Option<&str>) {
         let mut requests = match self.rng.random_range(0..if exchange.is_some() { 8 } else { 5 }) {
             0 => vec!["purge"],
@@ -168,7 +171,7 @@ impl Workloads<'_> {
         if exchange.is_some() && requests.contains(&"declare") {
             requests.push("bind");
         }
-        // Programs ask again for what is there already, or is gone already.
+        // Repeat a request, because real applications also declare existing objects and delete missing ones.
         if self.rng.coin() {
             let repeated = self.rng.random_range(0..requests.len());
             requests.insert(repeated, requests[repeated]);
@@ -186,7 +189,7 @@ impl Workloads<'_> {
         self.add("admins", keys);
     }
 
-    /// The lock is on the victim most of the time.
+    /// Adds two competing lockers. The locker on the victim node holds the lock most of the time.
     pub(super) fn lockers(&mut self, queue: &Queue) {
         let rival = self.plan.node(&mut self.rng);
         for (node, (least, most)) in [(self.plan.victim, (1_000, 3_000)), (rival, (20, 300))] {

@@ -1,10 +1,10 @@
-//! Seeds that draw combinations: queues with rules, clients with habits, settings, and faults that build on each other.
+//! Generates coordinated queues, clients, settings and fault sequences from a seed.
 //!
-//! Many bugs need several things at once: a fanout to a queue that is full, a restart right after a log was cut back, a
-//! lock on a node that stays away. Faults that are drawn one by one hardly ever meet like that, and nobody can write a
-//! scenario for every pair. So each seed here has a [`plan`] of episodes, most of which hit the same node. Its
-//! [`workloads`] put clients on that node, and let them burst or stop as an episode begins. Its [`sequences`] turn each
-//! episode into steps.
+//! Many bugs need several conditions at once: a fanout to a full queue, a restart right after log truncation, a lock
+//! held on a node that stays down. Independent random faults rarely coincide like this, and there are too many pairs to
+//! write by hand. Each seed therefore has a [`plan`] of episodes, most of which target the same node. [`workloads`]
+//! places clients on that node and makes them burst or stop when an episode starts. [`sequences`] turns each episode
+//! into steps.
 
 mod clients;
 mod plan;
@@ -19,7 +19,7 @@ use toml_edit::DocumentMut;
 use super::{Swarm, draw::Drawn};
 use crate::Scenario;
 
-/// The scenario with the seed's queues, clients and settings in it, and the steps for that.
+/// Returns the scenario extended with generated queues, clients and settings, and the generated timeline.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, Drawn) {
     let plan = plan::draw(scenario, swarm, seed);
     let mut file: DocumentMut = scenario.text.parse().expect("it has been parsed before");
@@ -29,7 +29,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> (Scenario, 
     let text = file.to_string();
     let mut wider = Scenario::parse(&scenario.path, &text)
         .unwrap_or_else(|problems| panic!("the swarm drew invalid workloads: {problems:?}\n{text}"));
-    // The command line may have changed these.
+    // Preserve command-line overrides, which are not in the scenario text.
     (wider.sabotage, wider.run.client) = (scenario.sabotage, scenario.run.client);
     let weather = swarm.weather.then(|| settings::weather(seed));
     let (steps, spares) = sequences::draw(&wider, swarm, &plan, seed);

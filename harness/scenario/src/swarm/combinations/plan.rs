@@ -1,4 +1,5 @@
-//! What a seed's workloads and faults must both know: which episodes there are, when, and whom most of them hit.
+//! The plan that the workload and fault generators share: a seed's fault episodes, their times and the main target
+//! node.
 
 use std::time::Duration;
 
@@ -17,36 +18,37 @@ use crate::{
 
 const STREAM: u128 = 0x6570_6973_6f64_6573;
 
-/// A shorter load has no room for episodes.
+/// The minimum load duration that leaves enough time for episodes.
 pub(in crate::swarm) const LOAD_MIN: Duration = Duration::from_secs(10);
-/// The end of the load, in which no episode begins, in milliseconds.
+/// No episode starts within this many milliseconds of the end of the load.
 const LAST: u64 = 3_000;
-/// How long an absence lasts at least, in milliseconds: the others must have done without the node by then.
+/// The duration of an absence episode, in milliseconds. The other nodes must have recovered without the absent node by
+/// then.
 const ABSENCE: u64 = 14_000;
-/// The most nodes that a seed makes of a cluster.
+/// The maximum size to which a plan enlarges the cluster.
 const NODES_MAX: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Theme {
-    /// A node is cut off, held or slow. Something happens meanwhile, and something else right at the end.
+    /// A node is partitioned, paused or slowed. Further faults may occur during the outage and just as it ends.
     Outage,
-    /// A node is gone until the load ends, while the others are left in peace.
+    /// One node is unavailable until the load ends. The other nodes get no faults.
     Absence,
-    /// A node ends again and again, right after each start.
+    /// A node crashes repeatedly, shortly after each start.
     CrashLoop,
     /// An operator changes leaders and voters in quick succession.
     Changes,
-    /// A node joins, and one may leave.
+    /// A node joins the cluster, and another may be removed.
     Turnover,
     /// Faults of any kind.
     Mixed,
-    /// A node loses synced data while its word counts most.
+    /// A node loses synced data at a time when it decides the next election.
     DataLoss,
-    /// Nothing is wrong, so nothing explains what goes wrong.
+    /// No faults are injected, so no anomaly in this period can be excused by a fault.
     Calm,
 }
 
-/// All times in milliseconds.
+/// A period of related faults. Times are in milliseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Episode {
     pub(super) theme: Theme,
@@ -56,18 +58,18 @@ pub(super) struct Episode {
 
 pub(super) struct Plan {
     pub(super) nodes: u64,
-    /// Whom most episodes hit.
+    /// The node that most episodes target.
     pub(super) victim: NodeId,
-    /// At least one, in order of time.
+    /// The episodes, sorted by start time. Never empty.
     pub(super) episodes: Vec<Episode>,
-    /// When all drawn publishers stop, if that is before the load ends: from then on nothing is put right by what
-    /// comes next.
+    /// The time at which generated publishers stop early, in milliseconds. Stopping early exposes bugs that later
+    /// traffic would mask.
     pub(super) rest: Option<u64>,
     /// How long the load lasts, in milliseconds.
     pub(super) load: u64,
-    /// The disks are small, and some messages large.
+    /// Whether the run uses small disks and some large messages.
     pub(super) scarce: bool,
-    /// Clients may keep a message for a few seconds only.
+    /// Whether the consumer timeout is only a few seconds.
     pub(super) impatient: bool,
 }
 
@@ -80,7 +82,7 @@ impl Plan {
         NodeId(rng.random_range(1..=self.nodes))
     }
 
-    /// When one of the episodes begins.
+    /// Returns the start time of a random episode, in milliseconds.
     pub(super) fn moment(&self, rng: &mut Pcg64) -> u64 {
         rng.one_of(&self.episodes).expect("a plan has episodes").at
     }
@@ -89,12 +91,13 @@ impl Plan {
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Plan {
     let mut rng = Pcg64::new(u128::from(seed), STREAM);
     let (load, own) = (millis(scenario.run.duration), scenario.cluster.nodes);
-    // Own steps and spares have their numbers, and know nothing of who joins, leaves or loses a disk.
+    // The file's steps and spares use fixed node ids, and do not expect membership changes or data loss.
     let free = !has_own_steps(scenario, swarm) && scenario.cluster.spares == 0;
     let nodes = if free && own < NODES_MAX && rng.one_in(4) { rng.random_range(own + 1..=NODES_MAX) } else { own };
     let may_lose = free && nodes > 2 && swarm.faults.contains(&Kind::Wipe) && Kind::Wipe.fits(scenario, swarm);
     let loses = may_lose && rng.one_in(4);
-    // Each of these comes once at most. With other voters a queue may not be able to do without one.
+    // A plan has at most one of these two episodes. After a membership change, a queue may not tolerate losing a
+    // voter's data.
     let mut rare = match loses {
         true => Some(Theme::DataLoss),
         false => (free && rng.one_in(3)).then_some(Theme::Turnover),
@@ -113,7 +116,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, seed: u64) -> Plan {
             _ => rng.doubling(1_500, 4_000),
         };
         episodes.push(Episode { theme, at, lasts });
-        // A node that lost its disk is whole again before the next episode, as a rule.
+        // After data loss, leave extra time so that the node usually catches up before the next episode.
         at += lasts + rng.random_range(1_000..2_200) + if theme == Theme::DataLoss { 2_500 } else { 0 };
     }
     episodes.extend(absence.map(|at| Episode { theme: Theme::Absence, at, lasts: ABSENCE }));

@@ -1,4 +1,4 @@
-//! Workloads whose messages go through exchanges: to several queues, by patterns and headers, by way of others, later.
+//! Generates workloads that use exchanges: fanout, topic, headers, exchange-to-exchange and delayed routing.
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -7,7 +7,7 @@ use toml_edit::{Array, InlineTable, Value};
 use super::workloads::{Queue, Workloads};
 use crate::swarm::{chance::Chance, draw::table};
 
-/// So few that patterns of other queues match now and then.
+/// The words for routing keys and header values. There are few, so that other queues' bindings sometimes match too.
 const WORDS: [&str; 2] = ["eu", "new"];
 const HEADERS: [&str; 2] = ["level", "region"];
 
@@ -36,7 +36,8 @@ impl Workloads<'_> {
         name
     }
 
-    /// The messages match a binding of the first queue, and may match one of the second.
+    /// Adds a topic or headers workload with two queues. Messages always match the first queue's binding and may match
+    /// the second.
     pub(super) fn routed(&mut self) {
         let (first, second) = (self.queue(false), self.plain_queue());
         let kind = self.rng.pick(["topic", "headers"]);
@@ -62,7 +63,8 @@ impl Workloads<'_> {
         self.steady_consumers(&second);
     }
 
-    /// An exchange that sends everything on to `behind`, and has a way to `astray` that nothing may take.
+    /// Adds an exchange that forwards all messages to `downstream`, and returns its name. It also has a route to
+    /// `decoy` that no message should follow.
     fn front(&mut self, behind: &str, astray: &Queue) -> String {
         let astray = self.fanout_to(std::slice::from_ref(astray));
         let (key, bound, alternate) = self.rng.pick([("#", behind, &*astray), ("nowhere", &*astray, behind)]);
@@ -71,7 +73,7 @@ impl Workloads<'_> {
     }
 }
 
-/// What publishers send, a binding that takes it, and any binding.
+/// The publishers' routing key or headers, and two bindings: one that matches and one that is random.
 type Route = (InlineTable, [InlineTable; 2]);
 
 fn by_key(rng: &mut Pcg64) -> Route {

@@ -1,6 +1,7 @@
-//! The steps of each episode: faults that are timed by each other, so that the second meets what the first has left.
+//! Turns each episode into steps. Faults are timed relative to each other, so a later fault hits the state that an
+//! earlier fault created.
 //!
-//! A step of a kind that the swarm may not draw is left out. All times in milliseconds.
+//! Steps of a kind that the swarm excludes are omitted. All times are in milliseconds.
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -20,12 +21,12 @@ use crate::{
 
 const STREAM: u128 = 0x7365_7175_656e_6365;
 
-/// An outage of this length outlasts the patience of the other nodes.
+/// An outage of this many milliseconds exceeds the failure detection timeout of the other nodes.
 const LONG: u64 = 5_000;
-/// So long before the end of the load the last step begins.
+/// The minimum time between the start of the last step and the end of the load, in milliseconds.
 const MARGIN: u64 = 100;
 
-/// The steps in order of time, and how many spares they need.
+/// Returns the steps sorted by time, and the number of spare nodes that they need.
 pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, plan: &Plan, seed: u64) -> (Vec<DrawnStep>, u64) {
     let (rng, single) = (Pcg64::new(u128::from(seed), STREAM), SingleFaults::new(scenario, swarm, seed));
     let mut sequences = Sequences { scenario, swarm, plan, rng, single, steps: Vec::new() };
@@ -35,7 +36,7 @@ pub(super) fn draw(scenario: &Scenario, swarm: &Swarm, plan: &Plan, seed: u64) -
     }
     let Sequences { mut steps, mut single, .. } = sequences;
     steps.retain(|step| step.at + MARGIN < plan.load);
-    // A run in which nothing happens shows nothing.
+    // Ensure that at least one fault is certain to have an effect.
     if !steps.iter().any(|step| step.when.is_none() && Kind::from_name(step.kind).is_some_and(Kind::never_idle)) {
         steps.extend(single.surest(plan.episodes[0].at));
     }
@@ -86,7 +87,7 @@ impl Sequences<'_> {
         }
         let (end, whom) = (at + lasts, self.node_or_all(node));
         match self.rng.random_range(0..6) {
-            // It ends with what it could not get rid of, or right after it has caught up.
+            // Crash the node just before the outage ends, while it has pending work, or just after it has caught up.
             0 => {
                 let before = self.rng.doubling(10, lasts.min(500));
                 self.crash(whom, end - before);
@@ -95,7 +96,7 @@ impl Sequences<'_> {
                 let after = self.rng.doubling(10, 1_200);
                 self.crash(whom, end + after);
             }
-            // It is needed at once, although it is behind.
+            // Impair a second node, so that the quorum needs the first node while it still lags.
             3 => {
                 let (other, overlap) = (self.plan.node(&mut self.rng), self.rng.doubling(1, 200));
                 let lasts = self.rng.doubling(500, 1_500);
@@ -134,7 +135,7 @@ impl Sequences<'_> {
         }
     }
 
-    /// Each change finds the one before still under way.
+    /// Adds leader and voter changes in quick succession, so that each overlaps the previous change.
     fn changes(&mut self, node: NodeId, at: u64, lasts: u64) {
         let queue = self.queue();
         if self.rng.coin() {
@@ -162,7 +163,8 @@ impl Sequences<'_> {
         }
         if self.plan.nodes >= MEMBERS_MIN && self.rng.coin() {
             let leaves = at + lasts / 2;
-            // One that hears of its removal sends its clients away, and holds nothing.
+            // Sometimes cut the node off first. A node that learns of its removal disconnects its clients and releases
+            // their messages.
             if self.rng.coin() {
                 self.add(Kind::BlackHole, leaves - MARGIN, Some(lasts), [of(node)]);
             }
@@ -170,8 +172,8 @@ impl Sequences<'_> {
         }
     }
 
-    /// Just less than half of the nodes fall behind. Then `node` loses what it had synced, and is left alone with them:
-    /// together they are a majority that does not know what was confirmed last.
+    /// Makes a minority of nodes lag, then destroys synced data on `node` and partitions it together with them. They
+    /// form a majority that lacks the latest confirmed messages.
     fn data_loss(&mut self, node: NodeId, at: u64, lasts: u64) {
         let mut current: Vec<NodeId> = (1..=self.plan.nodes).map(NodeId).filter(|other| *other != node).collect();
         let behind: Vec<NodeId> =
@@ -191,7 +193,7 @@ impl Sequences<'_> {
             let bits = self.rng.doubling(3, 200).cast_signed();
             self.add(Kind::BitRot, lost - MARGIN, None, [of(node), ("bits", bits.into())]);
             self.crash_for(node.to_string().into(), lost, down);
-            // An operator gives a node that refuses to go on an empty disk.
+            // The node may refuse to start with corrupt data. Wipe its disk, as an operator would.
             self.add(Kind::Wipe, (at + lasts + 500).min(self.plan.load - 5 * MARGIN), Some(300), [of(node)]);
             return;
         }
@@ -202,7 +204,7 @@ impl Sequences<'_> {
         }
     }
 
-    /// A crash right after something that nodes do seldom.
+    /// Adds a crash that is triggered by a rare event: a snapshot install, a compaction or a leader change.
     fn ambush(&mut self) {
         let (queue, victim) = (self.queue(), self.plan.victim);
         let event = self.rng.pick(["snapshot-installed", "snapshot-installed", "compacted", "leader-changed"]);
@@ -211,7 +213,7 @@ impl Sequences<'_> {
         self.steps[before..].iter_mut().for_each(|step| step.when = Some(format!("{event}:{queue}")));
     }
 
-    /// One of the ways in which a node takes no part, or a late one.
+    /// Adds a random fault that makes `node` unavailable or slow.
     fn impair(&mut self, node: NodeId, at: u64, lasts: u64) {
         let (one, others, lasting) = (Value::from(node.to_string()), self.others(node), Some(lasts));
         match self.rng.random_range(0..if lasts < LONG { 13 } else { 9 }) {
@@ -241,7 +243,7 @@ impl Sequences<'_> {
         }
     }
 
-    /// Lets `node` lead about half of the queues by `at`.
+    /// Transfers the leadership of about half of the queues to `node`, shortly before `at`.
     fn gather_leaders(&mut self, node: NodeId, at: u64) {
         for queue in self.scenario.queues.iter().filter(|queue| queue.group_size > 1) {
             if self.rng.coin() {
@@ -256,11 +258,11 @@ impl Sequences<'_> {
         self.operate_on(&queue, at, impaired);
     }
 
-    /// An operator's step, which concerns the `impaired` node more often than others.
+    /// Adds a leader or voter change for `queue`. The `impaired` node is the most likely target.
     fn operate_on(&mut self, queue: &str, at: u64, impaired: Option<NodeId>) {
         let node = impaired.filter(|_| self.rng.one_in(3)).unwrap_or_else(|| self.plan.node(&mut self.rng));
         let (kind, key) = match self.rng.random_range(0..4) {
-            // A queue with other voters may not be able to do without one.
+            // Do not change voters if the plan has data loss: the queue might no longer tolerate losing a voter.
             0 if !self.plan.has(Theme::DataLoss) => (Kind::Grow, "node"),
             1 if !self.plan.has(Theme::DataLoss) => (Kind::Shrink, "node"),
             _ => (Kind::TransferLeader, "to"),
@@ -297,7 +299,7 @@ impl Sequences<'_> {
         if self.rng.one_in(3) { "all".into() } else { node.to_string().into() }
     }
 
-    /// All nodes but this one; itself, if it is alone.
+    /// Returns all nodes except `node`. In a single-node cluster, returns `node` itself.
     fn others(&self, node: NodeId) -> Value {
         let others = (1..=self.plan.nodes).map(NodeId).filter(|other| *other != node || self.plan.nodes == 1);
         list(&others.collect::<Vec<_>>())

@@ -1,4 +1,4 @@
-//! A seed's settings of the cluster, where the file leaves them out, and its weather.
+//! Generates the cluster settings that the file leaves unset, and the baseline network and disk behavior.
 
 use rand_pcg::Pcg64;
 use toml_edit::{DocumentMut, InlineTable, Item, Value, value};
@@ -30,7 +30,8 @@ pub(super) fn draw(file: &mut DocumentMut, plan: &Plan, seed: u64) {
     }
 }
 
-/// Slow disks are frequent: they widen every gap between a write and its sync.
+/// Generates the baseline network and disk behavior. Slow disks are common, because they widen the window between a
+/// write and its fsync.
 pub(super) fn weather(seed: u64) -> Weather {
     let mut rng = Pcg64::new(u128::from(seed), WEATHER_STREAM);
     let micros = |(least, most): (u64, u64)| least * 1_000..most * 1_000;

@@ -1,4 +1,4 @@
-//! The queues that a seed adds to the file's, and what they do by themselves. Each comes with clients of its own.
+//! Generates additional queues with random arguments. Each queue gets its own clients.
 
 use rand::RngExt;
 use rand_pcg::Pcg64;
@@ -12,21 +12,21 @@ use crate::{
 
 const STREAM: u128 = 0x776f_726b_6c6f_6164;
 
-/// Workloads are added until there are so many queues of theirs.
+/// Workloads are added until at least this many queues have been generated.
 const QUEUES_MIN: usize = 6;
 
 pub(super) struct Workloads<'a> {
     scenario: &'a Scenario,
     pub(super) plan: &'a Plan,
     pub(super) rng: Pcg64,
-    /// By the list of the file that they join.
+    /// The generated tables, each with the name of the TOML array that it is added to.
     tables: Vec<(&'static str, InlineTable)>,
     named: u64,
-    /// Queues from which the consumers of another one may take as well.
+    /// Queues that the consumers of another queue may also consume from.
     pub(super) shared: Vec<String>,
 }
 
-/// What clients must know of their queue.
+/// The properties of a generated queue that affect the options of its clients.
 #[derive(Clone, Default)]
 pub(super) struct Queue {
     pub(super) name: String,
@@ -60,7 +60,7 @@ pub(super) fn draw(scenario: &Scenario, plan: &Plan, seed: u64) -> Clients {
 }
 
 impl Workloads<'_> {
-    /// A name that the file does not have.
+    /// Returns a numbered name that starts with `stem` and does not occur in the scenario file.
     pub(super) fn name(&mut self, stem: &str) -> String {
         loop {
             self.named += 1;
@@ -75,7 +75,7 @@ impl Workloads<'_> {
         self.tables.push((list, keys));
     }
 
-    /// Gives the key a value, in one of so many cases; whether it did.
+    /// Sets `key` to a generated value with probability `1 / parts`. Returns whether the key was set.
     pub(super) fn maybe<V: Into<Value>>(
         &mut self,
         parts: u32,
@@ -100,7 +100,7 @@ impl Workloads<'_> {
         self.shared.push(queue.name);
     }
 
-    /// One that does nothing by itself.
+    /// Adds a queue without a TTL, limits or dead-lettering.
     pub(super) fn plain_queue(&mut self) -> Queue {
         let (queue, keys) = self.replicas();
         self.add("queues", keys);
@@ -119,7 +119,7 @@ impl Workloads<'_> {
         (Queue { name, ..Queue::default() }, keys)
     }
 
-    /// One with rules. What it gives up goes to a further queue only `with_letters`.
+    /// Adds a queue with random arguments. It can get a dead-letter queue only if `allow_dead_letters` is set.
     pub(super) fn queue(&mut self, with_letters: bool) -> Queue {
         let (mut queue, mut keys) = self.replicas();
         let mut overflow = None;
@@ -152,7 +152,8 @@ impl Workloads<'_> {
         queue
     }
 
-    /// One in which what was rejected waits, and goes back.
+    /// Adds a retry queue that holds rejected messages for a TTL and then dead-letters them back to `source`. Returns
+    /// its name.
     fn retry_queue(&mut self, back: &Queue) -> String {
         let (queue, mut keys) = self.replicas();
         keys.insert("ttl", format!("{}ms", self.rng.doubling(200, 3_000)).into());
@@ -161,7 +162,7 @@ impl Workloads<'_> {
         queue.name
     }
 
-    /// One for dead letters; the key and the name by which another queue finds it.
+    /// Adds a dead-letter queue. Returns the TOML key and value with which another queue routes to it.
     fn letter_queue(&mut self) -> (&'static str, String) {
         let (queue, mut keys) = self.replicas();
         if self.maybe(4, &mut keys, "max-length", |rng| rng.doubling(3, 30).cast_signed()) {

@@ -1,4 +1,4 @@
-//! What a connection says, and when: handshakes, bytes, repetitions, acknowledgements, probes.
+//! The sending half of a connection: handshake, data, retransmissions, acknowledgements and probes.
 
 use std::{io, mem};
 
@@ -12,11 +12,11 @@ use super::{
     Closing, Connection, InFlight, Phase,
 };
 
-/// Payload of one segment, at most.
+/// The maximum payload of one segment.
 const SEGMENT_BYTES_MAX: usize = 32 << 10;
 
 impl Connection {
-    /// Puts everything that is to be said now into `out`.
+    /// Appends all segments that are ready to be sent to `out`.
     pub(in crate::net) fn flush(&mut self, now: u64, config: &StreamConfig, out: &mut Vec<Segment>) {
         if self.reset_due {
             self.reset_due = false;
@@ -57,13 +57,13 @@ impl Connection {
             out.push(self.segment(SegmentKind::Data, config));
         }
         if self.timeout_at.is_none() && !self.pending.is_empty() {
-            // The peer has no room: ask again later, should its word about new room be lost.
+            // The peer's window is full. Schedule a probe in case its window update is lost.
             self.timeout_at = Some(now + self.current_timeout(config));
         }
     }
 
-    /// Repeats the oldest segment, together with as many of its successors as fit into one: after an outage, many
-    /// small ones may be waiting.
+    /// Retransmits the oldest unacknowledged segment, merged with as many following segments as fit. Many small
+    /// segments may be waiting after an outage.
     fn retransmit_first(&mut self, now: u64, config: &StreamConfig, out: &mut Vec<Segment>) {
         let mut room = SEGMENT_BYTES_MAX;
         let fits = self.in_flight.iter().take_while(|sent| {
@@ -114,7 +114,7 @@ impl Connection {
         }
     }
 
-    /// A segment without payload. Whatever is sent carries the newest acknowledgement.
+    /// Builds a segment without payload. Every segment carries the latest acknowledgement.
     fn segment(&mut self, kind: SegmentKind, config: &StreamConfig) -> Segment {
         let (acknowledged, window_end) = self.received.acknowledge(config);
         Segment {

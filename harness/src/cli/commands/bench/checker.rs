@@ -1,4 +1,4 @@
-//! The hardest checker on long histories.
+//! Benchmarks the most expensive checker, `queue-linearizable`, on long histories.
 
 use std::time::{Duration, Instant};
 
@@ -12,16 +12,16 @@ use crate::{
 
 pub(crate) const OPERATIONS: [u64; 2] = [100_000, 1_000_000];
 
-/// One correct history, checked.
+/// The time and memory needed to check one valid history.
 pub(crate) struct Swept {
     operations: u64,
     wall: Duration,
-    /// The most memory that this process has held since the history was made.
+    /// The peak resident memory of this process during the check.
     peak_bytes: Option<u64>,
 }
 
-/// Checks a correct history of about so many operations.
-#[expect(clippy::disallowed_methods, reason = "measuring wall time is what this verb is for")]
+/// Generates a valid queue history of about `operations` operations, and times its check.
+#[expect(clippy::disallowed_methods, reason = "this command measures wall time")]
 pub(crate) fn sweep(operations: u64) -> Swept {
     let intervals = sample::correct_queue(operations);
     let reset = memory::forget_peak();

@@ -1,13 +1,13 @@
-//! The most memory that this process holds, as the kernel counts it.
+//! Reads the peak resident memory of this process from the kernel.
 
 use std::fs;
 
-/// Lets the kernel count the peak anew (see `proc_pid_clear_refs(5)`); whether it does.
+/// Resets the kernel's peak memory counter (see `proc_pid_clear_refs(5)`). Returns `true` on success.
 pub(crate) fn forget_peak() -> bool {
     fs::write("/proc/self/clear_refs", "5").is_ok()
 }
 
-/// The most memory resident since then, in bytes.
+/// Returns the peak resident memory since the last [`reset_peak`], in bytes.
 pub(crate) fn peak() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"))?;

@@ -1,4 +1,4 @@
-//! `ferret bench`: how fast the simulation and its hardest checker are on this machine.
+//! `ferret bench`: measures the speed of the simulator and of its most expensive checker.
 
 mod checker;
 mod memory;
@@ -17,11 +17,11 @@ use crate::cli::{
 const EXAMPLES: &str = "\
 Examples:
   ferret bench
-      All figures, one after the other; about half a minute.
+      Runs all benchmarks in sequence. Takes about half a minute.
   ferret bench --message-format json | jq 'select(.ratio).ratio'
-      For programs: one JSON object per figure and line.
+      Prints one line of JSON per benchmark.
 
-Figures:
+Benchmarks:
   sample      scenarios/bench/sample.toml: three nodes, 400 messages a second
               through a partition, a power loss and a disk stall; tick 1 ms
   sparse      scenarios/bench/sparse.toml: the same with 20 messages a second; tick 5 ms
@@ -32,29 +32,29 @@ Figures:
               the checker's sweep over 10^5 and 10^6 operations on one queue
 
 A ratio of 20x is 20 virtual seconds in one second of wall time; a run's wall time includes
-the judging of its history, not the writing of its files. Under `engine` stands the ratio of
+checking its history, but not writing its files. The `engine` column gives the ratio of
 the engine alone: the same machines and packets, without brokers and clients. Memory is the
-most that this process held meanwhile. Everything but `two jobs` runs on one core, one at a
-time: leave the machine alone meanwhile, and measure a release build.";
+peak resident size of this process. All benchmarks except `two jobs` run on one core, one at
+a time. Use an idle machine and a release build.";
 
 /// Measure the speed of the simulator on this machine
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
-    /// The seed of the simulated figures
+    /// The seed for the simulation benchmarks
     #[arg(long, value_name = "N", default_value_t = 1)]
     seed: u64,
 
-    /// What to write on standard output
+    /// The format of standard output
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = MessageFormat::Human)]
     message_format: MessageFormat,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum MessageFormat {
-    /// Tables for people
+    /// Human-readable tables
     Human,
-    /// One JSON object per figure and line
+    /// One line of JSON per benchmark
     Json,
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn bench<S: Simulate>(
         streams.out.flush()
     };
     let mut code = exit::PASS;
-    // All simulations before what needs more memory than they do.
+    // Run the simulations first: later steps need more memory and would distort the peak.
     let figures = simulation::figures();
     let measured = figures.each_ref().map(|figure| figure.measure(args.seed, simulate, interrupt));
     if human {
@@ -84,14 +84,14 @@ pub(crate) fn bench<S: Simulate>(
         if interrupt.asked() {
             return Ok(exit::INCOMPLETE);
         }
-        // What the runs show is the business of `ferret run`; that they came to an end is ours.
+        // A benchmark fails only on an internal error. Other verdicts are left to `ferret run`.
         if measured.failed() {
             code = exit::INTERNAL;
         }
         tell(if human { measured.row() } else { measured.json().to_string() })?;
     }
     let jobs = simulation::two_jobs(args.seed, simulate, interrupt);
-    // Runs that were cut short say nothing about speed.
+    // The timing of an interrupted run is meaningless.
     if interrupt.asked() {
         return Ok(exit::INCOMPLETE);
     }

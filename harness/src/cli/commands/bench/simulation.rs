@@ -1,4 +1,4 @@
-//! Whole runs, against the engine alone, and two at a time.
+//! Simulation benchmarks: complete runs, the engine without brokers and clients, and two runs in parallel.
 
 use std::{
     thread,
@@ -27,14 +27,15 @@ const SAMPLE: (&str, &str) = ("scenarios/bench/sample.toml", include_str!("../..
 const SPARSE: (&str, &str) = ("scenarios/bench/sparse.toml", include_str!("../../../../scenarios/bench/sparse.toml"));
 const IDLE: (&str, &str) = ("scenarios/bench/idle.toml", include_str!("../../../../scenarios/bench/idle.toml"));
 
-/// A simulated figure: its name, its scenario, the client library.
+/// A simulation benchmark: a named scenario and the client library to run it with.
 pub(crate) struct Figure {
     name: &'static str,
     scenario: Scenario,
     client: ClientKind,
 }
 
-/// In the order of the memory that they take: what the allocator keeps of one must not count for the next.
+/// Returns the benchmarks in ascending order of memory use, so that memory retained by the allocator does not inflate
+/// the next benchmark's peak.
 pub(crate) fn figures() -> [Figure; 4] {
     [
         Figure { name: "idle", scenario: parsed(IDLE), client: ClientKind::Native },
@@ -48,7 +49,7 @@ fn parsed((path, text): (&str, &str)) -> Scenario {
     Scenario::parse(path, text).expect("the scenarios of the tree are valid")
 }
 
-/// A figure with one seed.
+/// The result of running a benchmark with one seed.
 pub(crate) struct Measured<'a> {
     figure: &'a Figure,
     record: RunRecord,
@@ -83,7 +84,8 @@ pub(crate) fn head() -> String {
 }
 
 impl Measured<'_> {
-    /// Runs once more for the packets, and lets the engine send those again by itself.
+    /// Measures the engine's own cost: repeats the run to record its packets, then replays them without brokers or
+    /// clients.
     pub(crate) fn add_engine<S: Simulate>(&mut self, simulate: &S, interrupt: &Interrupt) {
         let run = self.figure.run(self.record.seed, true, simulate, interrupt);
         self.bare = simulate.bare(&self.figure.scenario, &run);
@@ -93,12 +95,12 @@ impl Measured<'_> {
         self.record.verdict == Verdict::Internal
     }
 
-    /// Virtual seconds in a second of wall time.
+    /// Returns the virtual seconds simulated per second of wall time.
     fn ratio(&self) -> f64 {
         self.record.virtual_seconds / self.record.wall_seconds
     }
 
-    /// The same for the engine alone.
+    /// Returns the virtual seconds per second of wall time for the engine alone, if measured.
     fn engine_ratio(&self) -> Option<f64> {
         self.bare.map(|bare| self.record.virtual_seconds / bare.wall.as_secs_f64())
     }
@@ -142,7 +144,7 @@ impl Measured<'_> {
     }
 }
 
-/// The same runs one at a time and two at a time.
+/// The wall time of a set of runs on one thread and on two threads.
 pub(crate) struct TwoJobs {
     runs: u64,
     one: Duration,
@@ -151,8 +153,8 @@ pub(crate) struct TwoJobs {
 
 const RUNS: u64 = 4;
 
-/// Runs seeds of the sample, on one thread and then on two.
-#[expect(clippy::disallowed_methods, reason = "measuring wall time is what this verb is for")]
+/// Times several seeds of the sample scenario, first on one thread and then on two.
+#[expect(clippy::disallowed_methods, reason = "this command measures wall time")]
 pub(crate) fn two_jobs<S: Simulate>(seed: u64, simulate: &S, interrupt: &Interrupt) -> TwoJobs {
     let sample = Figure { name: "sample", scenario: parsed(SAMPLE), client: ClientKind::Native };
     let runs = |seeds: std::ops::Range<u64>| {

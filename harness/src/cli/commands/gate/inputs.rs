@@ -1,5 +1,5 @@
-//! What a gate is given: its policy, its scenarios, its baseline. What is wrong with one of them is told to people, to
-//! programs, and beside the file's own lines.
+//! Loads a gate's policy, scenarios and baseline. Errors are reported as text and, on request, as JSON or GitHub
+//! annotations.
 
 use std::{
     io,
@@ -28,11 +28,11 @@ use crate::{
     scenario::Problem,
 };
 
-/// Who hears of what cannot be used, besides people.
+/// Selects the machine-readable formats in which input errors are reported, in addition to standard error.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Audience {
     pub(crate) format: MessageFormat,
-    /// Marks beside the lines of files, for GitHub.
+    /// Whether to print GitHub annotations.
     pub(crate) annotate: bool,
 }
 
@@ -42,7 +42,7 @@ impl Audience {
     }
 }
 
-/// The policy, or the exit code if there is none.
+/// Reads and validates a policy. On failure, reports the errors and returns the exit code.
 pub(crate) fn read_policy(
     path: &Path,
     audience: Audience,
@@ -78,7 +78,7 @@ pub(crate) fn read_policy(
     }
 }
 
-/// The baseline, or the exit code if the file is none.
+/// Reads and validates a baseline. On failure, reports the error and returns the exit code.
 pub(crate) fn read_baseline(
     path: &Path,
     audience: Audience,
@@ -88,14 +88,14 @@ pub(crate) fn read_baseline(
     match text.and_then(|text| Baseline::parse(&text)) {
         Ok(baseline) => Ok(Ok(baseline)),
         Err(why) => {
-            let told = format!("{} is no baseline: {why}", path.shown());
+            let told = format!("{} is not a valid baseline: {why}", path.shown());
             audience.annotate(&[whole_file("No baseline", path, &why)], streams)?;
             refuse(&told, exit::INVALID_SCENARIO, audience.format, streams).map(Err)
         }
     }
 }
 
-/// The scenarios of the policy that its filter picks, or the exit code if they cannot be run.
+/// Loads the policy's scenarios and applies its filter. Returns an exit code if any is invalid or none matches.
 pub(crate) fn select(
     policy: &Policy,
     audience: Audience,
@@ -116,7 +116,7 @@ pub(crate) fn select(
     Ok(Ok(selection))
 }
 
-/// The scenarios at these paths, or the exit code if they cannot be run.
+/// Loads the scenarios at `paths`. Returns an exit code if any is invalid or none is found.
 pub(crate) fn select_all(
     paths: &[PathBuf],
     audience: Audience,

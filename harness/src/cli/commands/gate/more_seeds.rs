@@ -1,5 +1,7 @@
-//! More seeds of scenarios that look worse than the baseline: a few runs cannot tell a change from chance, and most
-//! often it is chance. So a gate makes only a few of everything, and more where it matters.
+//! Runs extra seeds of scenarios that look worse than the baseline.
+//!
+//! A few runs cannot distinguish a regression from random variation, which is the more common cause. A gate therefore
+//! runs a few seeds of every scenario, and adds seeds only for suspected regressions.
 
 use std::{
     collections::BTreeMap,
@@ -26,16 +28,16 @@ use crate::{
     search::results::slim,
 };
 
-/// So many seeds of a scenario are made at first: most often they show that it was chance.
+/// The number of extra seeds per scenario in the first round. This is usually enough to rule out a regression.
 const FIRST: usize = 4;
 
-/// A comparison that is as sure as it can be, and what was run for it.
+/// The final comparison with the baseline, and the extra runs made for it.
 pub(crate) struct Settled {
     pub(crate) comparison: Comparison,
     pub(crate) records: Vec<RunRecord>,
 }
 
-/// What a gate was given to find out more.
+/// The scenarios and resources that a gate uses to run extra seeds.
 pub(crate) struct MoreSeeds<'a, S> {
     pub(crate) scenarios: &'a [Scenario],
     pub(crate) simulate: &'a S,
@@ -45,9 +47,8 @@ pub(crate) struct MoreSeeds<'a, S> {
 }
 
 impl<S: Simulate> MoreSeeds<'_, S> {
-    /// Compares `records` with the baseline, and runs further seeds of whatever looks worse until it is sure that it
-    /// is, or that it is not. The seeds follow the last one of `records`, so that the same gate always makes the same
-    /// runs.
+    /// Compares `records` with the baseline, and runs extra seeds until each suspected regression is confirmed or ruled
+    /// out. The extra seeds follow the highest seed in `records`, so the gate is reproducible.
     pub(crate) fn settle(&self, baseline: &Baseline, records: &[RunRecord], tolerance: &Tolerance) -> Settled {
         let _silence = Silence::keep();
         let known = KnownTexts::of(baseline);
@@ -56,7 +57,7 @@ impl<S: Simulate> MoreSeeds<'_, S> {
         let mut made: BTreeMap<String, usize> = BTreeMap::new();
         loop {
             let comparison = compare_runs(baseline, &runs, tolerance);
-            // One that is worse for sure decides.
+            // One confirmed regression fails the gate, so no more seeds are needed.
             let decided = comparison.moves.iter().any(|one| one.regression);
             let mut jobs: Vec<(&Scenario, u64)> = Vec::new();
             for open in comparison.open.iter().filter(|_| !decided) {
@@ -80,7 +81,8 @@ impl<S: Simulate> MoreSeeds<'_, S> {
         }
     }
 
-    /// The records of the jobs, in order; those that were not begun in time are missing.
+    /// Runs `jobs` in parallel and returns their records in order. Jobs that did not start within the budget are
+    /// omitted.
     fn run(&self, jobs: &[(&Scenario, u64)]) -> Vec<RunRecord> {
         let next = AtomicUsize::new(0);
         let done = Mutex::new(BTreeMap::new());

@@ -1,4 +1,4 @@
-//! The planted bugs of a policy: each tried, run after run, until what should tell does.
+//! Runs each planted bug of a policy with successive seeds until an expected invariant detects it.
 
 use std::{
     sync::{
@@ -27,20 +27,21 @@ use crate::{
     search::hunt,
 };
 
-/// A bug, and where to look for it.
+/// A planted bug and the scenarios to run it in.
 pub(crate) struct Chase<'a> {
     pub(crate) planted: &'a Planted,
     pub(crate) scenarios: &'a [Scenario],
 }
 
-/// What ends all chases before their seeds do, and how many runs they have made so far.
+/// The stop conditions and the run counter shared by all hunts for planted bugs.
 struct Bounds<'a> {
     interrupt: &'a Interrupt,
     limits: &'a Limits,
     runs: AtomicUsize,
 }
 
-/// Chases all bugs, `workers` at a time, within the budget of `limits`, and gives what came of each, in order.
+/// Hunts the planted bugs on `workers` threads, within the budget of `limits`. Returns the results in the order of
+/// `bugs`.
 pub(crate) fn chase_all<S: Simulate>(
     bugs: &[Chase<'_>],
     simulate: &S,
@@ -53,7 +54,7 @@ pub(crate) fn chase_all<S: Simulate>(
     let next = AtomicUsize::new(0);
     let mut found = vec![Chased::default(); bugs.len()];
     let mut beat = Beat::every(if streams.progress { TICK } else { HEARTBEAT });
-    // A terminal that does not take the progress line does not stop the chase.
+    // A failure to write the progress line must not stop the hunt.
     let mut show = |line: &str| {
         let _ =
             if streams.progress { write!(streams.err, "{CLEAR_LINE}{line}") } else { writeln!(streams.err, "{line}") };
@@ -94,7 +95,7 @@ pub(crate) fn chase_all<S: Simulate>(
     found
 }
 
-/// The scenarios take turns: the first seed of each, then the second of each.
+/// Runs seeds until the bug is caught. Each seed is tried in every scenario before the next seed.
 fn chase<S: Simulate>(bug: &Chase<'_>, simulate: &S, bounds: &Bounds<'_>) -> Chased {
     let mut chased = Chased::default();
     let last = bug.planted.seeds.last.unwrap_or(u64::MAX);

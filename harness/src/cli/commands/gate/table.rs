@@ -1,4 +1,4 @@
-//! A gate's verdict and a comparison with a baseline, as tables on the terminal.
+//! Formats a gate's verdict and a baseline comparison as terminal tables.
 
 use std::fmt::Write;
 
@@ -9,10 +9,10 @@ use crate::cli::terminal::{
     style::{Style, wrapped},
 };
 
-/// The most moves shown; gate.json has all.
+/// The maximum number of changed metrics to print. `gate.json` lists all of them.
 const MOVES_MAX: usize = 20;
 
-/// The verdict, each check, and what moved.
+/// Formats the gate's verdict, the result of each check, and the changed metrics.
 pub(crate) fn table(record: &GateRecord, style: Style) -> String {
     let passed = record.checks.iter().filter(|check| check.verdict == Verdict::Pass).count();
     let mut text = String::new();
@@ -39,7 +39,7 @@ pub(crate) fn table(record: &GateRecord, style: Style) -> String {
     text + &moves(&record.moves, style)
 }
 
-/// What differs from a baseline. Empty if nothing does.
+/// Formats the metrics that differ from the baseline. Returns an empty string if there are none.
 pub(crate) fn moves(moves: &[MetricMove], style: Style) -> String {
     if moves.is_empty() {
         return String::new();
@@ -71,7 +71,7 @@ pub(crate) fn moves(moves: &[MetricMove], style: Style) -> String {
     text
 }
 
-/// Never rounded up to certainty.
+/// Formats a confidence percentage. Rounds down, so that 99.99 is not shown as 100.
 fn sure(percent: f64) -> String {
     format!("{:.1} %", (percent * 10.0).floor() / 10.0)
 }

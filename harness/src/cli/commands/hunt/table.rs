@@ -1,4 +1,4 @@
-//! The hunt's result as a Markdown table, and its place in a file such as `scenarios/hunt/README.md`.
+//! Renders the results of a hunt as a Markdown table, and inserts it into a file such as `scenarios/hunt/README.md`.
 
 use std::{fmt::Write as _, io, path::Path};
 
@@ -9,14 +9,14 @@ use crate::{
     search::hunt::{Hunted, Toll},
 };
 
-/// The table stands between these two lines.
+/// The marker lines that enclose the table.
 const BEGIN: &str = "<!-- ferret hunt: begin -->";
 const END: &str = "<!-- ferret hunt: end -->";
 
-/// So many invariants are named for each bug; the rest are counted.
+/// The maximum number of invariants named per bug. The rest are only counted.
 const NAMES_MAX: usize = 3;
 
-/// One row for each bug, in the order of the list, and a paragraph on the whole.
+/// Renders one row per bug, in the order of `Sabotage::ALL`, followed by a summary paragraph.
 pub(crate) fn table(caught: &[Hunted], control: &Toll, seeds: u64) -> String {
     let mut text = String::from("| planted bug | caught by | seeds | CPU | virtual |\n|---|---|---|---|---|\n");
     for bug in Sabotage::ALL {
@@ -54,7 +54,7 @@ fn row(bug: Sabotage, hunted: &Hunted) -> String {
     let by = match &hunted.catch {
         None => "**nothing**".to_owned(),
         Some(catch) => {
-            // What the bug is known to break comes first.
+            // List first the invariants that the bug is expected to violate.
             let (known, others): (Vec<&String>, Vec<&String>) =
                 catch.by.iter().partition(|name| bug.caught_by().contains(&name.as_str()));
             let all: Vec<&String> = known.into_iter().chain(others).collect();
@@ -68,7 +68,7 @@ fn row(bug: Sabotage, hunted: &Hunted) -> String {
     format!("| `{}`: {sentence} | {by} | {seeds} | {cpu_seconds:.1} s | {virtual_seconds:.0} s |", bug.name())
 }
 
-/// Processor seconds for a bug: in the median, and at worst.
+/// Returns the median and the maximum CPU time per bug, in seconds.
 pub(crate) fn costs(caught: &[Hunted]) -> (f64, f64) {
     let mut costs: Vec<f64> = caught.iter().map(|one| one.cpu_seconds).collect();
     costs.sort_by(f64::total_cmp);
@@ -76,10 +76,10 @@ pub(crate) fn costs(caught: &[Hunted]) -> (f64, f64) {
     (median, costs.last().copied().unwrap_or_default())
 }
 
-/// Whether `path` has a place for the table.
+/// Checks that the file at `path` contains the table markers.
 ///
 /// # Errors
-/// If it cannot be read, or has none.
+/// Fails if the file cannot be read or has no markers.
 pub(crate) fn find_place(path: &Path) -> io::Result<()> {
     let text = read_own(path)?;
     replaced(&text, "").map(drop).ok_or_else(|| {
@@ -87,10 +87,10 @@ pub(crate) fn find_place(path: &Path) -> io::Result<()> {
     })
 }
 
-/// Puts `table` into its place in `path`.
+/// Replaces the text between the markers in the file at `path` with `table`.
 ///
 /// # Errors
-/// If the file cannot be read or written; without a place, nothing is written.
+/// Fails if the file cannot be read or written. A file without markers is an error and stays unchanged.
 pub(crate) fn write(path: &Path, table: &str) -> io::Result<()> {
     let text = read_own(path)?;
     match replaced(&text, table) {
@@ -127,7 +127,7 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
             lines[2],
-            "| `forget-vote`: a restarted node forgets whom it voted for in its current term | `durability`, \
+            "| `forget-vote`: a restarted node forgets its vote in the current term | `durability`, \
              `liveness`, `monotonic` and 1 more | 2 | 1.2 s | 62 s |"
         );
         assert!(lines[3].contains("**nothing**"), "{}", lines[3]);

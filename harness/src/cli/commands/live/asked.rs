@@ -1,10 +1,10 @@
-//! Which broker is to be tested, as the command line says it.
+//! Parses the command-line argument that selects the broker to test.
 
 use std::fmt;
 
 use crate::live::Door;
 
-/// What `--broker` names.
+/// The value of `--broker`.
 #[derive(Clone, Debug)]
 pub(in crate::cli::commands) enum Asked {
     Warren,
@@ -27,7 +27,7 @@ impl std::str::FromStr for Asked {
     }
 }
 
-/// As the command line has it, without a password.
+/// Formats the value in command-line syntax, without passwords.
 impl fmt::Display for Asked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -39,7 +39,7 @@ impl fmt::Display for Asked {
 }
 
 impl Asked {
-    /// A word for names of runs, where several brokers are compared.
+    /// Returns the label that is appended to run names when several brokers are compared.
     pub(in crate::cli::commands) fn word(&self) -> &'static str {
         match self {
             Self::Warren => "warren",

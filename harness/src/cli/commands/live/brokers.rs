@@ -1,4 +1,4 @@
-//! What is run on which broker, and what can be done to it.
+//! Pairs scenarios with brokers, and checks that each broker supports the scenario's steps.
 
 use std::{io, path::PathBuf};
 
@@ -13,10 +13,11 @@ use crate::{
 };
 
 impl Asked {
-    /// `commands` are for nodes that run already. `older`: what the others begin with.
+    /// Resolves the argument to a broker. `commands` control the nodes of an existing cluster. `older` is the binary
+    /// that Ferret starts nodes with before an upgrade.
     ///
     /// # Errors
-    /// In words: why it cannot be tested.
+    /// The inner error explains why the broker cannot be tested.
     pub(in crate::cli::commands) fn broker(
         &self,
         commands: Commands,
@@ -34,7 +35,7 @@ impl Asked {
         })
     }
 
-    /// Why it has not the nodes that a scenario needs, if so.
+    /// Returns an error message if an existing cluster's node count differs from that of any scenario.
     fn lacks_nodes(&self, scenarios: &[Scenario]) -> Option<String> {
         let Self::Existing(doors) = self else { return None };
         let other = scenarios.iter().find(|scenario| scenario.cluster.nodes as usize != doors.len());
@@ -53,23 +54,24 @@ fn commands(args: &LiveArgs) -> Commands {
     Commands { kill, start, pause, resume }
 }
 
-/// A scenario on a broker.
+/// A scenario paired with the broker to run it on.
 pub(super) struct Trial {
-    /// Named after the broker too, if there are several.
+    /// The scenario to run. If there are several brokers, its name includes the broker's label.
     pub scenario: Scenario,
     pub broker: Broker,
-    /// The scenario as a simulation runs it, if that has the same broker and the same clients.
+    /// The scenario for reproducing a failure in the simulator. `None` unless the run uses Warren and the built-in
+    /// clients.
     pub simulated: Option<Scenario>,
-    /// The command that does the same again, though not to the microsecond.
+    /// The command that repeats this run, although not with identical timing.
     pub again: String,
     /// Why this version of the broker cannot run the scenario, if it cannot.
     pub unsupported: Option<String>,
 }
 
-/// Every scenario on every broker.
+/// Returns a trial for each combination of scenario and broker.
 ///
 /// # Errors
-/// In words: what cannot be done.
+/// The inner error describes the unsupported options or steps.
 pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Result<Vec<Trial>, String>> {
     let (mut trials, mut impossible) = (Vec::new(), Vec::new());
     let brokers = match &args.brokers[..] {
@@ -129,7 +131,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
                 limits.map(|limit| format!("  {}: the limit on {}", scenario.path.shown(), limit.metric.name())),
             );
             if scenario.swarm.is_some() {
-                let way = "`ferret run` writes what a seed draws as drawn.toml";
+                let way = "`ferret run` writes the faults generated for a seed to drawn.toml";
                 impossible.push(format!("  {}: [swarm] ({way})", scenario.path.shown()));
             }
             let again = again(scenario, asked, args);
@@ -144,7 +146,7 @@ pub(super) fn trials(args: &LiveArgs, scenarios: &[Scenario]) -> io::Result<Resu
     }
     if !impossible.is_empty() && !args.skip_impossible {
         return Ok(Err(format!(
-            "not possible with this broker:\n{}\nTake these out, or add --skip-impossible",
+            "not possible with this broker:\n{}\nRemove these, or add --skip-impossible",
             impossible.join("\n")
         )));
     }

@@ -1,4 +1,4 @@
-//! `ferret node`: one Warren node, as `ferret live` starts it.
+//! `ferret node`: the hidden command that `ferret live` uses to start one Warren node.
 
 use std::{io, path::PathBuf, time::Duration};
 
@@ -31,17 +31,17 @@ pub(crate) struct NodeArgs {
     data: PathBuf,
     #[arg(long)]
     definitions: Option<PathBuf>,
-    /// In milliseconds.
+    /// The consumer timeout, in milliseconds.
     #[arg(long)]
     consumer_timeout: Option<u64>,
-    /// In bytes.
+    /// The memory limit, in bytes.
     #[arg(long)]
     memory: Option<u64>,
 }
 
 fn peer(text: &str) -> Result<(NodeId, String), String> {
     let (node, address) = text.split_once('=').ok_or("write NUMBER=HOST:PORT")?;
-    Ok((NodeId(node.parse().map_err(|_| "a node is a number here")?), address.to_owned()))
+    Ok((NodeId(node.parse().map_err(|_| "the node id must be a number")?), address.to_owned()))
 }
 
 pub(crate) fn node(args: NodeArgs, streams: &mut Streams<'_>) -> io::Result<u8> {

@@ -1,4 +1,4 @@
-//! What several runs of the same scenario have in common: real ones differ from time to time.
+//! Summarises repeated live runs of a scenario, whose results vary from run to run.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
@@ -11,8 +11,8 @@ use crate::{
     scenario::{Metric, Quantile},
 };
 
-/// A line for each scenario that was run more than once: how many runs failed and by what, and typical figures.
-/// `folder` has a run's files.
+/// Formats a line for each scenario that ran more than once: the failure count, the violated invariants, and the median
+/// and worst metrics. `folder` returns a run's output folder.
 pub(super) fn repeated(records: &[RunRecord], folder: impl Fn(&RunRecord) -> PathBuf) -> String {
     let mut scenarios: BTreeMap<&str, Vec<&RunRecord>> = BTreeMap::new();
     records.iter().for_each(|record| scenarios.entry(&record.scenario.name).or_default().push(record));

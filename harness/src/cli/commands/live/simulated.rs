@@ -1,4 +1,4 @@
-//! Whether the simulation shows what a run on real processes has shown: there it can be replayed, shrunk and explained.
+//! Tries to reproduce a live run's violation in the simulator, where it can be replayed, shrunk and explained.
 
 use std::time::{Duration, Instant};
 
@@ -11,12 +11,12 @@ use crate::{
     scenario::Scenario,
 };
 
-/// So many seeds are tried, for so long.
+/// The maximum number of seeds to try. `BUDGET` also limits the wall time of the search.
 const SEEDS: u64 = 30;
 const BUDGET: Duration = Duration::from_secs(20);
 
-/// The first seed with which the simulated scenario violates what this run has violated.
-#[expect(clippy::disallowed_methods, reason = "somebody waits for it")]
+/// Returns the first seed for which the simulation violates an invariant that the `live` run violated.
+#[expect(clippy::disallowed_methods, reason = "the search budget is wall time")]
 pub(crate) fn shown_by<S: Simulate>(
     simulate: &S,
     scenario: &Scenario,
@@ -63,7 +63,7 @@ mod tests {
         record
     }
 
-    /// Loses what was confirmed with every third seed.
+    /// A fake simulator that reports the loss of a confirmed message for every third seed.
     struct Lossy;
 
     impl Simulate for Lossy {

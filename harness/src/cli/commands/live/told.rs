@@ -1,4 +1,4 @@
-//! The terminal's summary of an application's run.
+//! Formats the terminal summary of a live run with a user's application.
 
 use std::fmt::Write;
 
@@ -9,7 +9,7 @@ use crate::{
     live::{UNCONFIRMED, were},
 };
 
-/// The fates of its messages, its longest standstill, and the limits of a pass.
+/// Formats the outcomes of the application's messages, its longest stall, and any caveats to a passing verdict.
 pub(super) fn about_application(record: &RunRecord, ledger: &MessageLedger, style: Style) -> String {
     let mut text = fates(ledger);
     let mut tell = |line: &str| {

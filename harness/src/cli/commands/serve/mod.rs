@@ -1,10 +1,10 @@
-//! `ferret serve`: the store of runs in a browser, on this machine only.
+//! `ferret serve`: a read-only local web server for browsing stored runs.
 //!
-//! It reads and never writes. Whoever can reach the port can read the store, so the port is on the loopback address,
-//! and only requests that name a loopback host are answered: a page from elsewhere whose name was made to point here
-//! (DNS rebinding) names its own. A page that is a file of the store may be anybody's, and runs as a stranger to all
-//! other pages: each file has an origin of its own. So a report has no storage here, and the theme lasts as long as its
-//! page.
+//! There is no authentication, so the server listens only on a loopback address. It also requires a loopback name in
+//! the `Host` header, which prevents DNS rebinding.
+//!
+//! Stored files are untrusted, so each is served in a sandbox with a unique origin. A report therefore has no browser
+//! storage, and its theme setting lasts only while the page is open.
 
 mod pages;
 mod store;
@@ -43,17 +43,17 @@ Examples:
       All runs below target/ferret, newest first: filter them by text, verdict or tag, open their
       reports, compare two, see how one scenario fared over time. New runs appear on reload.
   ferret serve artifacts --listen 127.0.0.1:0
-      Those of another folder, on any free port, which is printed. They may be anybody's: each report
-      is kept apart from all other pages, so that the theme chosen in it lasts as long as it is open.
+      Serves another folder on a free port, and prints the port. Reports may be untrusted, so each
+      is sandboxed. A theme chosen in a report lasts only while that page is open.
   ssh -L 7979:127.0.0.1:7979 HOST
       How to see what `ferret serve` shows on another machine: it listens on the loopback address
-      only, since it asks nobody for a password.
+      only, because it has no authentication.
 
-It reads and never writes. Ctrl-C ends it.
+The server is read-only. Press Ctrl-C to stop it.
 
 Exit codes: 0 ended by Ctrl-C · 2 no such folder, not a loopback address, or the port is taken";
 
-/// Show all runs so far in a browser: list, filter, compare
+/// List, filter and compare stored runs in a browser
 #[derive(Debug, Args)]
 #[command(after_long_help = EXAMPLES, after_help = "See `ferret serve --help` for examples and exit codes.")]
 pub(crate) struct ServeArgs {
@@ -61,12 +61,12 @@ pub(crate) struct ServeArgs {
     #[arg(value_name = "DIR", default_value = "target/ferret")]
     folder: PathBuf,
 
-    /// Where to listen; port 0 is any free one
+    /// The address to listen on; port 0 selects a free port
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:7979", value_parser = loopback)]
     listen: SocketAddr,
 }
 
-/// How often to look for Ctrl-C.
+/// The polling interval for Ctrl-C.
 const TICK: Duration = Duration::from_millis(100);
 
 fn loopback(text: &str) -> Result<SocketAddr, String> {
@@ -118,8 +118,8 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
                 () = tick() => continue,
             };
             let Ok((stream, _)) = accepted else {
-                // A client that is gone before it is greeted is no reason to end. Nor is a want of descriptors, which
-                // would come at once again and again.
+                // Accept errors, such as an aborted connection or a lack of file descriptors, are not fatal. Wait
+                // before retrying, to avoid a busy loop.
                 tick().await;
                 continue;
             };
@@ -130,9 +130,9 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
             });
             let connection =
                 http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), answered);
-            #[expect(clippy::disallowed_methods, reason = "real sockets in real time; no simulation is near")]
+            #[expect(clippy::disallowed_methods, reason = "real sockets in real time; not part of a simulation")]
             tokio::task::spawn_local(async move {
-                // A connection that breaks is its client's business.
+                // A connection error affects only that client.
                 let _ = connection.await;
             });
         }
@@ -141,7 +141,7 @@ pub(crate) fn serve(args: &ServeArgs, interrupt: &Interrupt, streams: &mut Strea
 }
 
 async fn tick() {
-    #[expect(clippy::disallowed_methods, reason = "real sockets in real time; no simulation is near")]
+    #[expect(clippy::disallowed_methods, reason = "real sockets in real time; not part of a simulation")]
     tokio::time::sleep(TICK).await;
 }
 
@@ -153,27 +153,24 @@ fn answer(store: &Store, request: &Request<Incoming>) -> Response<Full<Bytes>> {
     respond(page, request.method() == Method::HEAD)
 }
 
-/// Requests that are not for us, and why.
+/// Returns an error page if the request names a non-loopback host, or uses a method other than GET or HEAD.
 fn refusal(request: &Request<Incoming>) -> Option<Page> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
     let host = hosts.next().and_then(|host| host.to_str().ok()).filter(|_| hosts.next().is_none());
     if !host.is_some_and(is_loopback_host) {
-        let why = "This is answered only if it is asked for by a loopback name: localhost, 127.0.0.1 or [::1].";
+        let why = "The Host header must be a loopback name: localhost, 127.0.0.1 or [::1].";
         return Some(Page::text(StatusCode::FORBIDDEN, why));
     }
     if request.uri().authority().is_some_and(|authority| !is_loopback_host(authority.as_str())) {
-        return Some(Page::text(StatusCode::FORBIDDEN, "This is no proxy."));
+        return Some(Page::text(StatusCode::FORBIDDEN, "This server is not a proxy."));
     }
     if request.method() != Method::GET && request.method() != Method::HEAD {
-        return Some(Page::text(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "The store is read, never written: GET and HEAD only.",
-        ));
+        return Some(Page::text(StatusCode::METHOD_NOT_ALLOWED, "The store is read-only: GET and HEAD only."));
     }
     None
 }
 
-/// Whether a `Host` header names this machine and nothing else.
+/// Returns whether a `Host` header is `localhost` or a loopback address.
 fn is_loopback_host(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => name,
@@ -183,8 +180,8 @@ fn is_loopback_host(host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost") || address.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// What files of the store may do beyond [`ferret_reports::PAGE_POLICY`]: run their script, follow links, also into new
-/// windows. Without `allow-same-origin`, they can neither read nor steer any other page.
+/// The content security policy added to [`ferret_reports::PAGE_POLICY`] for stored files. They may run scripts and open
+/// links, including in new windows. Without `allow-same-origin`, they cannot read or control other pages.
 const FOREIGN: &str = "sandbox allow-scripts allow-popups allow-top-navigation-by-user-activation";
 
 fn respond(page: Page, head: bool) -> Response<Full<Bytes>> {
@@ -225,7 +222,7 @@ mod tests {
         for wrong in ["0.0.0.0:80", "[::]:80", "192.168.1.2:80", "7979", "example.org:80", "[::ffff:10.0.0.1]:80"] {
             assert!(loopback(wrong).is_err(), "{wrong}");
         }
-        let why = loopback("0.0.0.0:80").expect_err("it is everybody's");
+        let why = loopback("0.0.0.0:80").expect_err("a wildcard address is rejected");
         assert!(why.starts_with("0.0.0.0 is not a loopback address") && why.contains("127.0.0.1:80"), "{why}");
     }
 

@@ -1,4 +1,4 @@
-//! Which address shows what.
+//! Routes request paths to pages.
 
 use std::{borrow::Cow, path::Path};
 
@@ -19,12 +19,12 @@ use crate::cli::{
 const HTML: &str = "text/html; charset=utf-8";
 const PLAIN: &str = "text/plain; charset=utf-8";
 
-/// What is answered.
+/// The status and content of an HTTP response.
 pub(crate) struct Page {
     pub(crate) status: StatusCode,
-    /// A media type.
+    /// The media type of the body.
     pub(crate) kind: &'static str,
-    /// Whether it is a file of the store, which anybody may have written: downloaded artifacts, for example.
+    /// Whether the body is a stored file, which may come from an untrusted source such as a downloaded CI artifact.
     pub(crate) foreign: bool,
     pub(crate) body: Vec<u8>,
 }
@@ -43,7 +43,7 @@ impl Page {
     }
 }
 
-/// The page at `path`, which is still encoded, as is `query`.
+/// Returns the page for a request. `path` and `query` are still percent-encoded.
 pub(crate) fn page(store: &Store, path: &str, query: &str) -> Page {
     let asked = |name: &str| {
         let mut pairs = form_urlencoded::parse(query.as_bytes());
@@ -83,7 +83,7 @@ fn list<'q>(store: &Store, asked: impl Fn(&str) -> Option<Cow<'q, str>>) -> Page
     Page::html(render_store_html(&store.name, &store.calls(), &filter))
 }
 
-/// Two calls, or two runs. A call of one run is that run.
+/// Renders the comparison of two sweeps or two runs. A sweep with a single run is treated as that run.
 fn compare(store: &Store, first: &str, second: &str) -> Page {
     let calls = store.calls();
     let call = |id: &str| calls.iter().find(|call| call.id == id);
@@ -95,7 +95,9 @@ fn compare(store: &Store, first: &str, second: &str) -> Page {
     match (run_of(first), run_of(second), call(first), call(second)) {
         (Some(first), Some(second), ..) => runs(store, &first, &second),
         (_, _, Some(first), Some(second)) => Page::html(render_calls_html(first, second)),
-        _ => Page::missing("A call of several runs compares with another call, and a run with a run."),
+        _ => Page::missing(
+            "A sweep of several runs cannot be compared with a single run. Choose two sweeps or two runs.",
+        ),
     }
 }
 
@@ -106,7 +108,7 @@ fn runs(store: &Store, first: &str, second: &str) -> Page {
     let read = |folder: &Path| {
         let run = RunFolder::only(folder)?;
         let file = folder.join(HISTORY_FILE);
-        // A link might lead anywhere; without any file, the run says what there is to do.
+        // Reject a symlink that leads out of the store. If the file is missing, `history` returns an error with advice.
         if file.exists() && store.inside(&file).is_none() {
             return Err(NoRun::NothingThere(folder.to_owned()));
         }
@@ -128,7 +130,7 @@ fn scenario(store: &Store, name: &str) -> Page {
         all.extend(call.runs.iter().filter(|run| run.scenario.name == name).map(|run| (call.time, run)));
     }
     if all.is_empty() {
-        return Page::missing("No run in the store is of that scenario.");
+        return Page::missing("The store has no run of that scenario.");
     }
     Page::html(render_scenario_html(name, &all))
 }
@@ -140,7 +142,7 @@ fn file(store: &Store, address: &str) -> Page {
         "html" => HTML,
         "json" => "application/json",
         "gz" => "application/gzip",
-        // Scenarios, summaries, JUnit: to be read, never to be obeyed.
+        // Serve scenarios, summaries and JUnit files as plain text, so that the browser never executes them.
         _ => PLAIN,
     };
     Page { status: StatusCode::OK, kind, foreign: true, body }

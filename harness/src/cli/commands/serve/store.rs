@@ -1,4 +1,4 @@
-//! The folder that is served: which calls and runs there are, and which files may be read.
+//! Lists the sweeps and runs in the served folder, and restricts file access to that folder.
 
 use std::{
     cell::RefCell,
@@ -21,24 +21,24 @@ use crate::cli::{
     terminal::shown::Shown,
 };
 
-/// Calls are so many folders below the store's.
+/// The maximum folder depth at which the store is searched for sweeps.
 const DEPTH: u32 = 2;
-/// What is served is read into memory as a whole.
+/// The maximum size of a served file, because each file is read entirely into memory.
 const BYTES_MAX: u64 = 256 << 20;
 
-/// The store, and what was read of it.
+/// The served folder, with a cache of its run records.
 pub(crate) struct Store {
-    /// As the user named it.
+    /// The folder's path as given on the command line.
     pub(crate) name: String,
-    /// Without links and dots.
+    /// The folder's canonical path.
     root: PathBuf,
-    /// Records are written once: one of the same time and length is the same.
+    /// Cached run records by path. An entry is valid while the file's modification time and length are unchanged.
     read: RefCell<BTreeMap<PathBuf, (Stamp, Read)>>,
 }
 
-/// When a file was written last, and its length.
+/// A file's modification time and length.
 type Stamp = (Option<SystemTime>, u64);
-/// A record, or why there is none.
+/// A parsed run record, or the error from reading it.
 type Read = Result<Rc<StoredRun>, String>;
 
 impl Store {
@@ -48,7 +48,7 @@ impl Store {
         Ok(Self { name: folder.shown(), root, read: RefCell::default() })
     }
 
-    /// All calls, newest first.
+    /// Returns all sweeps in the store, newest first.
     pub(crate) fn calls(&self) -> Vec<StoredCall> {
         let mut calls = Vec::new();
         self.collect(&self.root, DEPTH, &mut calls);
@@ -61,10 +61,10 @@ impl Store {
             calls.extend(self.call(folder));
             return;
         }
-        // What vanishes meanwhile, or cannot be read, is not there.
+        // Skip folders that are unreadable or were deleted during the scan.
         let Some(entries) = (depth > 0).then(|| fs::read_dir(folder).ok()).flatten() else { return };
         for entry in entries.flatten() {
-            // Links (`latest`) lead to what is listed anyway, or out of the store.
+            // Skip symlinks such as `latest`: their target is either listed already or outside the store.
             if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
                 self.collect(&entry.path(), depth - 1, calls);
             }
@@ -106,7 +106,7 @@ impl Store {
             call.unreadable.push(format!("{name}: {} of {planned} planned runs are named", sweep.runs.len()));
         }
         for run in sweep.runs {
-            // The file might say anything.
+            // The folder name comes from an untrusted file, so check that it is inside the store.
             let Some(place) = self.inside(&folder.join(&run.folder)) else {
                 call.unreadable.push(format!("{}: no such folder in the store", run.folder));
                 continue;
@@ -122,14 +122,14 @@ impl Store {
                 Err(error) => call.unreadable.push(error),
             }
         }
-        // What the call found then, its files do not show any more.
+        // With missing or inconsistent files, the recorded verdict cannot be verified.
         if !call.unreadable.is_empty() {
             call.verdict = call.verdict.max(Verdict::Incomplete);
         }
         Some(call)
     }
 
-    /// The run in a folder that [`Self::inside`] gave.
+    /// Reads the run record in `folder`, using the cache. `folder` must come from [`Self::resolve_inside`].
     fn run_in(&self, folder: &Path) -> Read {
         let file = folder.join(RUN_FILE);
         let stamp = fs::symlink_metadata(&file).map(|data| (data.modified().ok(), data.len())).unwrap_or_default();
@@ -146,7 +146,7 @@ impl Store {
         run
     }
 
-    /// The folder of a run, by its name below the store.
+    /// Returns the folder and record of the run at `name`, a path relative to the store.
     pub(crate) fn run(&self, name: &str) -> Option<(PathBuf, StoredRun)> {
         let folder = self.below(name)?;
         let run = self.run_in(&folder).ok()?;
@@ -158,8 +158,8 @@ impl Store {
         self.inside(&folder.join(PAGE_FILE)).is_some_and(|page| page.is_file())
     }
 
-    /// The file that an address names: percent-encoded, with `/` between its parts. `None` for whatever is not a plain
-    /// file within the store.
+    /// Reads the file at `address`, a percent-encoded URL path. Returns `None` unless it is a regular file inside the
+    /// store.
     pub(crate) fn file(&self, address: &str) -> Option<(PathBuf, Vec<u8>)> {
         let name = percent_decode_str(address).decode_utf8().ok()?;
         let path = self.below(&name)?;
@@ -170,14 +170,14 @@ impl Store {
 
     fn below(&self, name: &str) -> Option<PathBuf> {
         let path = Path::new(name);
-        // Nothing but names: no root, no `..`, no `.`.
+        // Allow only normal path components: no root, `..` or `.`.
         let plain = !name.is_empty() && path.components().all(|part| matches!(part, Component::Normal(_)));
         let plain =
             plain && !name.contains(['\0', '\\']) && !name.split('/').any(|part| part == "." || part.is_empty());
         plain.then(|| self.inside(&self.root.join(path))).flatten()
     }
 
-    /// Where `path` really is, if that is in the store: a link may lead anywhere.
+    /// Resolves symlinks in `path`. Returns `None` if the result is outside the store.
     pub(crate) fn inside(&self, path: &Path) -> Option<PathBuf> {
         fs::canonicalize(path).ok().filter(|real| real.starts_with(&self.root))
     }
@@ -190,8 +190,8 @@ impl Store {
     }
 }
 
-/// Why a record is not the one that the call left. The hash over all results would tell more, but only the program that
-/// made it can: the store holds calls of many versions.
+/// Describes how a run record differs from its entry in `sweep.json`, if it does. The results hash would detect more,
+/// but only the build that wrote it can recompute it, and the store holds sweeps of many versions.
 fn differs(left: &SweptRun, found: &StoredRun) -> Option<String> {
     if left.verdict != found.verdict {
         return Some(format!(
